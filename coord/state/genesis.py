@@ -21,7 +21,7 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 7
+FORMAT_LEVEL: Final = 8
 """The newest rules that this code knows for what the log's entries do:
 
 1. The rules of the first release.
@@ -36,6 +36,7 @@ FORMAT_LEVEL: Final = 7
 6. Voters may append without the leader: see `coord.consensus.windows`.
 7. Nothing new in the log. But nobody goes back to an older release from here on, so replicas may
    store what such a one would not see: see `coord.storage.write_ahead`.
+8. Rules that the second release does not know.
 
 Replicas compare their states, so an ensemble changes its rules in one entry of the log, once all
 its members know the new ones: see `coord.replica.changes`.
@@ -49,6 +50,8 @@ FIFTH_RULES: Final = 5
 """That since which a session that one replica knew is barred where another one is asked for it."""
 WRITTEN_AHEAD: Final = 7
 """That since which replicas write their logs ahead."""
+EIGHTH_RULES: Final = 8
+"""The format level of the rules that came after the second release."""
 
 
 class NewerReleaseError(ValueError):
