@@ -393,6 +393,13 @@ def _translated(found: ZooCfg) -> Config:
         LOG.warning(
             "read as a file of ZooKeeper; without a meaning here: %s", ", ".join(found.unused)
         )
+    if found.admin_closed_by:
+        LOG.warning(
+            "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"
+            " metrics and health checks remove that, set admin.serverAddress=127.0.0.1, and put a"
+            " proxy with TLS in front",
+            " with ".join(found.admin_closed_by),
+        )
     return structure(found.settings)
 
 

@@ -1,7 +1,8 @@
 """A configuration file of ZooKeeper, read as one of coord's: `coord serve zoo.cfg` just works.
 
 What has a meaning here is taken, and what has none is named. What would leave open a door that the
-file closes, as a demand for certificates, is refused.
+file closes, as a demand for certificates, is refused. Only the admin address can do without: where
+the file wants TLS there, it stays closed.
 
 ZooKeeper's files need not say where the clients of other servers connect. Then nobody is told
 that, as with ZooKeeper, rather than a guess: the members must be the same in every file.
@@ -26,9 +27,11 @@ _PROPERTY: Final = re.compile(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
 _SERVER: Final = re.compile(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
 _CLOSES_A_DOOR: Final = re.compile(
     r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
-    r"client\.portUnification|portUnification",
+    r"client\.portUnification|portUnification|the secure port .*",
     re.IGNORECASE,
 )
+_ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
+_DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
 _OFF: Final = ("", "0", "false", "no")
@@ -36,6 +39,8 @@ ANYWHERE: Final = "[::]"
 """Where ZooKeeper listens unless told otherwise: at all addresses of its host."""
 ADMIN_PORT: Final = "8080"
 """Where ZooKeeper answers operators unless told otherwise."""
+METRICS_PORT: Final = "7000"
+"""Where its provider for Prometheus does."""
 
 
 @attrs.frozen
@@ -48,6 +53,8 @@ class ZooCfg:
     """Keys that mean nothing to coord."""
     faults: list[str]
     """Why it cannot be used, a sentence for each reason."""
+    admin_closed_by: list[str]
+    """Keys because of which the admin address that the file names is not opened."""
 
     @classmethod
     def of(cls, text: str) -> "ZooCfg":
@@ -70,7 +77,14 @@ class ZooCfg:
                 " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
                 " require_auth"
             )
-        return cls(settings, sorted(given.left), given.faults)
+        if given.take(_DIGEST_LOGINS, "true").lower() != "true":
+            given.faults.append(
+                f"{_DIGEST_LOGINS}: coord always takes logins by digest, and would let in whom this"
+                " file keeps out. Take the digest entries out of your ACLs, then remove this key"
+            )
+        admin_tls = [key for key in _ADMIN_TLS if given.take(key).lower() not in _OFF]
+        is_closed = admin_tls and settings.pop("admin_address", None)
+        return cls(settings, sorted(given.left), given.faults, admin_tls if is_closed else [])
 
 
 def is_zoo_cfg(text: str) -> bool:
@@ -191,8 +205,11 @@ class _Given:
         return min(servers, default=1)
 
     def _replica(self, number: int, text: str) -> dict[str, Any]:
-        """Read host:port:port[:role][|…][;[host:]port]."""
-        places, _, client = text.partition(";")
+        """Read host:port:port[:role][|…][;[host:]port[;secure port]]."""
+        places, _, ports = text.partition(";")
+        client, _, secure = ports.partition(";")
+        if secure.strip():
+            self.left[f"the secure port of server.{number}"] = secure
         first, *others = places.split("|")
         found = _SERVER.fullmatch(first.strip())
         last = _SERVER.fullmatch((others or [first])[-1].strip())
@@ -225,11 +242,19 @@ class _Given:
         is_on = self.take("admin.enableServer").lower()
         host, port = self.take("admin.serverAddress"), self.take("admin.serverPort")
         if not (is_on or host or port):  # then Prometheus finds the metrics where they were
-            provider = "metricsProvider.http"
-            host, port = self.take(f"{provider}Host"), self.take(f"{provider}Port")
+            host, port = self._metrics_place()
             is_on = "" if port else "false"
         if is_on != "false":
             found["admin_address"] = f"{_bracketed(host or ANYWHERE)}:{port or ADMIN_PORT}"
+
+    def _metrics_place(self) -> tuple[str, str]:
+        """Return the host and the port of metrics in clear; without a port there are none."""
+        is_prometheus = "Prometheus" in self.left.get("metricsProvider.className", "")
+        if is_prometheus:
+            self.take("metricsProvider.className")
+        is_clear = is_prometheus and "metricsProvider.httpsPort" not in self.left
+        port = self.take("metricsProvider.httpPort", METRICS_PORT if is_clear else "")
+        return self.take("metricsProvider.httpHost"), port
 
 
 def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int]) -> str:

@@ -37,6 +37,9 @@ server.1=localhost\\:2888\\:3888
 server.2=10.0.0.2:2888:3888|10.1.0.2:2888:3888
 server.3=10.0.0.3:2888:3888
 """
+PROMETHEUS = (
+    "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
+)
 
 
 @pytest.fixture
@@ -103,6 +106,13 @@ def test_a_server_alone_needs_no_number(read, own):
         ("metricsProvider.httpPort=7000", "admin_address", Address("::", 7000)),
         ("metricsProvider.httpPort=7\nadmin.serverPort=8081", "admin_address", Address("::", 8081)),
         ("metricsProvider.httpPort=7000\nadmin.enableServer=false", "admin_address", None),
+        (PROMETHEUS, "admin_address", Address("::", 7000)),
+        (f"{PROMETHEUS}\nmetricsProvider.httpHost=::1", "admin_address", Address("::1", 7000)),
+        (f"{PROMETHEUS}\nmetricsProvider.httpsPort=7443", "admin_address", None),
+        (PROMETHEUS.replace("prometheus.Prometheus", "impl.Null"), "admin_address", None),
+        ("admin.serverPort=8081\nadmin.forceHttps=false", "admin_address", Address("::", 8081)),
+        ("admin.serverPort=8081\nadmin.portUnification=true", "admin_address", Address("::", 8081)),
+        ("DigestAuthenticationProvider.enabled=true", "id", 2),
         ("admin.serverAddress=127.0.0.1", "admin_address", Address("127.0.0.1", 8080)),
         ("weight.1=3", "quorums", "weighted 1=3 2=1 3=1 L=3 R=3"),
         ("group.1=1:2\ngroup.2=3", "quorums", "hierarchical [1,2] [3]"),
@@ -113,6 +123,13 @@ def test_a_server_alone_needs_no_number(read, own):
 )
 def test_a_line_means_here_what_it_meant_to_zookeeper(read, lines, key, value):
     assert getattr(read(f"{CLASSIC}{lines}\n"), key) == value
+
+
+@pytest.mark.parametrize("key", ["admin.forceHttps", "zookeeper.admin.needClientAuth"])
+@pytest.mark.parametrize("place", ["admin.serverPort=8443", "admin.enableServer=true", PROMETHEUS])
+def test_where_operators_need_tls_nobody_is_answered_in_clear(read, caplog, key, place):
+    assert read(f"{CLASSIC}{place}\n{key}=True\n").admin_address is None
+    assert f"no admin address is opened: {key.removeprefix('zookeeper.')} asks" in caplog.text
 
 
 def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
@@ -132,6 +149,9 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
         (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in whom this"),
         (f"{CLASSIC}quorum.auth.enableSasl=true", r"quorum\.auth\.enableSasl: coord has"),
         (f"{CLASSIC}sessionRequireClientSASLAuth=true", "sessionRequireClientSASLAuth: coord has"),
+        (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),
+        (f"{CLASSIC}server.4=a:2888:3888;2181;2281", r"the secure port of server\.4: coord has"),
+        (f"{CLASSIC}server.4=a:2888:3888;;a:2281", r"the secure port of server\.4: coord has"),
         (f"{CLASSIC}weight.1=much", r"weight\.1 = 'much': numbers are expected"),
         (f"{CLASSIC}server.0=a:2888:3888", r"server\.0: .* from 1 to 255; give this server"),
         (f"{CLASSIC}server.4=host", r"server\.4 = 'host': write host:port:port:role;port"),
