@@ -299,7 +299,8 @@ class Server:
         def answer_get(request: AdminRequest) -> Page | Steps:
             found = console.page(request)
             if found is None:
-                reset_for(request.path.removeprefix("/commands/"), self.replica)
+                if not request.is_probe:
+                    reset_for(request.path.removeprefix("/commands/"), self.replica)
                 found = page(request.path, self._status())
             return found
 

@@ -51,7 +51,7 @@ def expressions(name):
 def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble = ServedEnsemble.led(3)
     page = metrics(status_of(ensemble[ensemble.leader].replica))
-    there = {"histogram_quantile", "max_over_time", "clamp_max"}
+    there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
     there |= set(re.findall(r"^(\w+)", page, re.MULTILINE))
     named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))
     assert len(named) > 5
@@ -74,6 +74,31 @@ def test_alerts_fire_when_they_should_and_no_others(tmp_path):
     text, path = (ROOT / "tests" / "alerts.yaml").read_text(), tmp_path / "alerts.yaml"
     path.write_text(text.replace("RULES", str(DEPLOYMENT / "alerts.yaml")))
     assert "SUCCESS" in said("promtool", "test", "rules", path)
+
+
+@needs("promtool")
+def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tmp_path):
+    """Replica 2 is scraped 5,000 entries earlier than the leader, and is in step; 3 is behind."""
+    samples = {
+        'coord_commit_index{instance="1"': 9000,
+        'coord_applied_index{instance="1"': 8998,
+        'coord_peer_index{instance="1",peer="2"': 9001,
+        'coord_peer_index{instance="1",peer="3"': 8300,
+        'coord_peer_index{instance="1",peer="4"': -1,  # the leader does not know yet
+        'coord_commit_index{instance="2"': 4000,
+        'coord_applied_index{instance="2"': 4000,
+    }
+    lags = {'instance="1"': 2, 'instance="2"': 0}
+    lags |= {'instance="1",peer="2"': 0, 'instance="1",peer="3"': 700}
+    panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]
+    (panel,) = [each for each in panels if each["title"].startswith("Entries behind")]
+    asked = " or ".join(f"({target['expr']})" for target in panel["targets"])
+    series = [{"series": f'{key},job="j"}}', "values": str(n)} for key, n in samples.items()]
+    wanted = [{"labels": f'{{{key},job="j"}}', "value": n} for key, n in lags.items()]
+    query = {"expr": asked.replace("$job", "j"), "exp_samples": wanted}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    (tmp_path / "lag.yaml").write_text(json.dumps({"tests": [test]}))
+    assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "lag.yaml")
 
 
 def objects(file, *command):
@@ -136,5 +161,10 @@ async def test_the_container_is_healthy_while_its_replica_serves(nursery, answer
     nursery.start_soon(Admin([sock], lambda _request: Page(answer, "text/plain", b"")).serve)
     (check,) = re.findall(r"HEALTHCHECK .*\n +CMD (.*)", (DEPLOYMENT / "Containerfile").read_text())
     command = json.loads(check.replace("8181", str(sock.getsockname()[1])))
-    done = await trio.run_process([sys.executable, *command[1:]], check=False, capture_stderr=True)
+    with socket.socket() as proxy:  # Docker names one in every container; this one refuses
+        proxy.bind(("127.0.0.1", 0))
+        environment = {"http_proxy": f"http://127.0.0.1:{proxy.getsockname()[1]}"}
+        done = await trio.run_process(
+            [sys.executable, *command[1:]], check=False, capture_stderr=True, env=environment
+        )
     assert done.returncode == status

@@ -39,6 +39,8 @@ class AdminRequest:
     """What follows the question mark."""
     authorization: bytes = b""
     """Value of the header of that name."""
+    is_probe: bool = False
+    """Whether only the status is wanted, as by OPTIONS: no figures are reset."""
 
 
 @attrs.frozen

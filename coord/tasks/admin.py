@@ -5,10 +5,14 @@ head, the time a request may take to come and its response to be taken. All that
 is from when some figures for people count.
 """
 
+import re
 import socket
 from collections.abc import Callable, Generator
+from email.utils import formatdate
+from http import HTTPStatus
 from typing import Final, cast
 
+import attrs
 import h11
 import trio
 
@@ -25,6 +29,10 @@ REQUEST_S: Final = 60.0
 RESPONSE_S: Final = 10.0
 """A client that takes its response slower than this is cut off."""
 RECEIVE_BYTES: Final = 4096
+METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
+ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
+_ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
+"""What stands before the path of a request that names a whole URL."""
 
 Steps = Generator[None, None, Page]
 """Makes a page that takes a while: others get their turn after each step."""
@@ -36,7 +44,7 @@ class Admin:
     def __init__(
         self, sockets: list[socket.socket], answer: Callable[[AdminRequest], Page | Steps]
     ) -> None:
-        """The sockets listen already; `answer` gets each GET."""
+        """The sockets listen already; `answer` gets each request for a page."""
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets
         ]
@@ -89,11 +97,22 @@ class Admin:
             return
 
     async def _page(self, request: h11.Request) -> Page:
-        if request.method not in (b"GET", b"HEAD"):
-            return Page(405, "text/plain", b"only GET and HEAD\n")
-        path, _, query = request.target.decode("latin-1").partition("?")
+        if request.method not in METHODS:
+            return Page(405, "text/plain", b"only GET, HEAD and OPTIONS\n", ALLOW)
+        if request.method != b"OPTIONS":
+            return await self._content(request)
+        # HAProxy checks health with OPTIONS unless told otherwise: it gets the page's status.
+        page = Page(200, "text/plain", b"")
+        if request.target != b"*":
+            page = await self._content(request)
+        return attrs.evolve(page, body=b"", headers=(*page.headers, *ALLOW))
+
+    async def _content(self, request: h11.Request) -> Page:
+        path, _, query = _ORIGIN.sub("", request.target.decode("latin-1")).partition("?")
         credentials = (value for name, value in request.headers if name == b"authorization")
-        answer = self._answer(AdminRequest(path, query, next(credentials, b"")))
+        answer = self._answer(
+            AdminRequest(path or "/", query, next(credentials, b""), request.method == b"OPTIONS")
+        )
         while not isinstance(answer, Page):
             await trio.lowlevel.checkpoint()
             try:
@@ -113,7 +132,7 @@ class Admin:
                 protocol.receive_data(await stream.receive_some(RECEIVE_BYTES))
             elif isinstance(event, h11.Request):
                 request = event
-                if request.method not in (b"GET", b"HEAD"):
+                if request.method not in METHODS:
                     return request
             elif isinstance(event, h11.EndOfMessage):
                 return request
@@ -124,13 +143,17 @@ class Admin:
         self, stream: trio.SocketStream, protocol: h11.Connection, page: Page, *, with_body: bool
     ) -> None:
         headers = [
+            ("Date", formatdate(usegmt=True)),
             ("Content-Type", page.content_type),
             ("Content-Length", str(len(page.body))),
             *page.headers,
         ]
         if protocol.their_state is not h11.DONE:
             headers.append(("Connection", "close"))
-        parts: list[h11.Event] = [h11.Response(status_code=page.status, headers=headers)]
+        reason = HTTPStatus(page.status).phrase
+        parts: list[h11.Event] = [
+            h11.Response(status_code=page.status, headers=headers, reason=reason)
+        ]
         if with_body:
             parts.append(h11.Data(data=page.body))
         parts.append(h11.EndOfMessage())

@@ -2,6 +2,7 @@
 
 import contextlib
 import socket
+from email.utils import parsedate_to_datetime
 
 import pytest
 import trio
@@ -47,6 +48,33 @@ async def test_a_get_is_answered_without_its_query_be_it_in_steps_and_a_head_wit
     response = await ask(address, request)
     assert b"\r\nContent-Length: 10\r\n" in response
     assert response.endswith(b"\r\n\r\n")
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "allows"),
+    [
+        (b"GET /x", b"200 OK", False),
+        (b"HEAD http://a:8181/slow?y", b"200 OK", False),
+        (b"OPTIONS /x", b"200 OK", True),
+        (b"OPTIONS *", b"200 OK", True),
+        (b"DELETE /x", b"405 Method Not Allowed", True),
+        (b"", b"400 Bad Request", False),
+    ],
+)
+async def test_a_response_has_the_headers_that_http_wants(address, line, status, allows):
+    head, _, body = (await ask(address, line + b" HTTP/1.0\r\n\r\n")).partition(b"\r\n\r\n")
+    first, *others = head.split(b"\r\n")
+    headers = dict(each.decode().split(": ") for each in others)
+    assert first == b"HTTP/1.1 " + status
+    assert headers.get("Allow") == ("GET, HEAD, OPTIONS" if allows else None)
+    assert headers["Date"] == f"{parsedate_to_datetime(headers['Date']):%a, %d %b %Y %T} GMT"
+    assert int(headers["Content-Length"]) == (10 if line.startswith(b"HEAD") else len(body))
+    assert not (body and line.startswith((b"HEAD", b"OPTIONS")))
+
+
+async def test_options_leaves_the_connection_open_for_the_next_request(address):
+    response = await ask(address, GET.replace(b"GET", b"OPTIONS") + LAST)
+    assert response.count(b"HTTP/1.1 200 ") == 2
 
 
 @pytest.mark.parametrize(
