@@ -5,7 +5,8 @@ refuses, the build goes on without any of them: everything works then, only slow
 asks for that. It takes seconds then, for mypyc is not even fetched.
 
 pyproject.toml names the modules under [tool.coord]. What they were compiled from is recorded beside
-the package, so that a process can tell when the sources have changed since. So is the commit.
+the package, so that a process can tell when the sources have changed since. So is the commit,
+and why compiling failed: pip hides the warnings of a build that succeeds.
 """
 
 import json
@@ -15,6 +16,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import textwrap
 import tomllib
 import warnings
 from contextlib import suppress
@@ -36,6 +38,7 @@ COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5", "trio>=0.27"]
 OWN = ".build/backend.py"
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
 COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/server.py
+REASON = Path("coord/not_compiled.txt")  # read by both, too
 # What Python's own flags ask for takes longer on the generated code than to compile it.
 NO_WARNINGS = ["-Wno-all", "-Wno-sign-compare"]
 # Else each call of one compiled function by another takes a detour: something else might stand in.
@@ -50,19 +53,31 @@ class Backend(_BuildMetaBackend):
         if "editable_wheel" in sys.argv:
             remove_compiled()
         record_commit()
+        compiled, TwoNames.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
         setup(
             packages=packages(),
             package_dir={"coord.client": "client"},
-            ext_modules=extensions() if BUILDING & set(sys.argv) else [],
+            ext_modules=compiled,
             cmdclass={"build_py": TwoNames, "build_ext": AllOrNothing, "sdist": WithBackend},
         )
 
     def _get_build_requires(self, _settings: Any, requirements: list[str]) -> list[str]:
-        return [*requirements, *(COMPILING if compiles() else [])]
+        return [
+            *requirements,
+            *([] if os.environ.get("COORD_PURE") or no_compiler() else COMPILING),
+        ]
 
 
 class TwoNames(build_py):
     """Of the client's older name, `client`, a wheel holds what leads to `coord.client`."""
+
+    reason = ""
+    """Why the compiler is not even tried; "": it is, or nobody wants it."""
+
+    def run(self) -> None:
+        """Copy the sources, and put the reason beside them."""
+        super().run()
+        record_reason(self, self.reason)
 
     def build_module(self, module: str, module_file: str, package: str) -> Any:
         """Write one line for each module: type checkers read it, for they run no finder."""
@@ -87,7 +102,7 @@ class AllOrNothing(build_ext):
         try:
             super().run()
         except Exception as failure:  # noqa: BLE001 - whatever it is, all works without
-            warn(failure)
+            record_reason(self, f"the C compiler failed: {missing_header() or failure}")
             self.inplace = 0
             for path in self.get_outputs():
                 Path(path).unlink(missing_ok=True)
@@ -128,19 +143,44 @@ def record_commit() -> None:
         COMMIT.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
 
 
-def compiles() -> bool:
-    """Whether to compile: not where COORD_PURE=1 forbids it, nor without the C compiler."""
-    if os.environ.get("COORD_PURE"):
-        return False
-    command = os.environ.get("CC") or sysconfig.get_config_var("CC")
-    return not command or shutil.which(shlex.split(command)[0]) is not None
+def compiler() -> list[str]:
+    """Return the command that setuptools compiles with."""
+    return shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
 
 
-def extensions() -> list[Extension]:
-    """Return what is to be compiled; nothing where it cannot be."""
+def no_compiler() -> str:
+    """Say that the C compiler is missing; "": it is there."""
+    name = compiler()[0]
+    return "" if shutil.which(name) else f"there is no C compiler {name}"
+
+
+def missing_header() -> str:
+    """Return what the compiler says of a header that Python's extensions need; "": nothing.
+
+    The error of setuptools tells only an exit status.
+    """
+    flags = shlex.split(" ".join(os.environ.get(name, "") for name in ("CFLAGS", "CPPFLAGS")))
+    command = [*compiler(), *flags, f"-I{sysconfig.get_path('include')}", "-E", "-x", "c", "-"]
+    try:
+        done = subprocess.run(
+            command,
+            input=b"#include <Python.h>\n",
+            capture_output=True,
+            check=False,
+            env=os.environ | {"LC_ALL": "C"},
+        )
+    except OSError:
+        return ""
+    return done.stderr.decode(errors="replace").partition("error: ")[2].partition("\n")[0]
+
+
+def extensions() -> tuple[list[Extension], str]:
+    """Return what is to be compiled; or nothing, and the reason unless COORD_PURE=1 is that."""
     RECORD.unlink(missing_ok=True)
-    if not compiles():
-        return []
+    if os.environ.get("COORD_PURE"):
+        return [], ""
+    if reason := no_compiler():
+        return [], reason
     tables = tomllib.loads(Path("pyproject.toml").read_text())
     patterns = tables["tool"]["coord"]["compiled"]
     modules = sorted(str(path) for pattern in patterns for path in Path().glob(pattern))
@@ -151,17 +191,20 @@ def extensions() -> list[Extension]:
         # Above level 1, C compilers take twice as long, and what they make is no faster.
         found = mypycify(modules, group_name="coord", opt_level="1", debug_level="0")
     except (Exception, SystemExit) as failure:  # noqa: BLE001 - whatever it is, all works without
-        warn(failure)
-        return []
+        return [], f"mypyc failed: {failure!r}"
     for extension in found:
         extension.extra_compile_args += [*NO_WARNINGS, *DIRECT_CALLS]
     RECORD.write_text(json.dumps(sources, indent=0))
-    return found
+    return found, ""
 
 
-def warn(failure: BaseException) -> None:
-    """Say why there are no compiled modules."""
-    warnings.warn(f"coord is built without compiled modules: {failure}", stacklevel=2)
+def record_reason(command: build_py | build_ext, reason: str) -> None:
+    """Write into the package why it has no compiled modules; "" removes an earlier build's."""
+    path = REASON if command.editable_mode else Path(command.build_lib) / REASON
+    path.unlink(missing_ok=True)
+    if reason:
+        warnings.warn(f"coord is built without compiled modules: {reason}", stacklevel=2)
+        path.write_text(textwrap.shorten(reason, 200), encoding="utf-8", errors="replace")
 
 
 def remove_compiled() -> None:

@@ -264,6 +264,15 @@ class Server:
         if self._began_empty:  # to be seen where another one was meant, or its volume is missing
             where += ", an empty folder"
         self.tell(Line(Level.INFO, f"started, {where} ({_build()})"))
+        if NOT_COMPILED:
+            self.tell(
+                Line(
+                    Level.WARNING,
+                    f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to"
+                    " twice the processor time: install a C compiler and Python's headers (on"
+                    " Debian: gcc libc6-dev python3-dev), then coord again",
+                )
+            )
 
     def _stop(self) -> None:
         """Let go of all but the storage."""
@@ -534,20 +543,23 @@ def _build() -> str:
     return "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
 
 
-def _commit() -> str:
-    record = resources.files("coord").joinpath("commit.txt")
-    return record.read_text().strip() if record.is_file() else ""
+def _of_build(name: str) -> str:
+    record = resources.files("coord").joinpath(name)
+    return record.read_text(encoding="utf-8").strip() if record.is_file() else ""
 
 
-COMMIT: Final = _commit()
+COMMIT: Final = _of_build("commit.txt")
 """Of which this build is, if the build knew. It is read as the process starts: what is installed
 later does not run yet.
 """
+NOT_COMPILED: Final = _of_build("not_compiled.txt")
+"""Why this build could not compile; "": it could, or was told not to."""
 
 
 def _environment() -> tuple[tuple[str, str], ...]:
     return (
         ("coord.commit", COMMIT),
+        *([("coord.not_compiled", NOT_COMPILED)] if NOT_COMPILED else []),
         ("host.name", socket.gethostname()),
         ("python.version", platform.python_version()),
         ("os.name", platform.system()),

@@ -19,6 +19,8 @@ COMMIT: Final = "commit.txt"
 """The commit of which a package was built; the build wrote it."""
 COMPILED: Final = "compiled.json"
 """By source (coord/...): the BLAKE2b digest of what was compiled; the build wrote it."""
+NOT_COMPILED: Final = "not_compiled.txt"
+"""Why the build could not compile; there is none where COORD_PURE=1 asked for that."""
 DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--abbrev=12")
 """As in .build/backend.py."""
 
@@ -50,9 +52,16 @@ def commit(package: Path) -> str:
     return record.read_text().strip() if record.exists() else ""
 
 
+def why_not_compiled(package: Path = PACKAGE) -> str:
+    """Return what kept the build from compiling; "": nothing did."""
+    record = package / NOT_COMPILED
+    return record.read_text(encoding="utf-8") if record.exists() else ""
+
+
 def _build(package: Path) -> str:
     if not any(next(package.rglob(f"*{suffix}"), None) for suffix in EXTENSION_SUFFIXES):
-        return "not compiled"
+        reason = why_not_compiled(package)
+        return f"not compiled: {reason}" if reason else "not compiled"
     return "compiled from other sources: install it again" if outdated(package) else "compiled"
 
 

@@ -377,6 +377,7 @@ def _tell(status: Status) -> str:
     needed = (f"{_spaced(voters)}: {text}" for voters, text in status.undecided.needed)
     rows = [
         ("coord_needed", "; ".join(needed)),
+        ("coord_not_compiled", dict(status.environment).get("coord.not_compiled", "")),
         ("coord_counting", _spaced(votes.counting)),
         ("coord_without_vote", _spaced(votes.lost)),
         *((f"coord_client_{member.id}", member.client_address or "") for member in members),

@@ -40,6 +40,11 @@ def test_of_a_package_it_tells_what_the_build_wrote_down_if_it_did(package):
     assert "(commit 0123456789ab, not compiled, " in version(package)
 
 
+def test_it_tells_why_the_build_could_not_compile(package):
+    (package / "not_compiled.txt").write_text("there is no C compiler gcc")
+    assert "(not compiled: there is no C compiler gcc, Python " in version(package)
+
+
 def test_a_compiled_module_whose_source_changed_or_went_is_outdated(package):
     digest = blake2b(b"as compiled").hexdigest()
     names = ("same", "changed", "gone")

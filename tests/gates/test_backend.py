@@ -26,6 +26,9 @@ FAILING_COMPILER = """#!/bin/sh
 case "$*" in *__native_*) exit 1;; esac
 exec cc "$@" -O0
 """
+HEADLESS_COMPILER = """#!/bin/sh
+echo "<stdin>:1:10: fatal error: Python.h: No such file or directory" >&2; exit 1
+"""
 SUFFIX = EXTENSION_SUFFIXES[0]
 
 
@@ -81,15 +84,33 @@ def test_what_is_built_from_a_checkout_knows_its_commit_and_so_does_an_archive(p
 
 
 def test_where_one_module_cannot_be_compiled_none_is_left_to_be_imported(project):
-    build(project, "build_editable", CC=str(project / "cc"))
+    build(project, "build_editable", COORD_PURE="", CC=str(project / "cc"))
     assert compiled_in(project) == []
+    assert "the C compiler failed" in (project / "coord" / "not_compiled.txt").read_text()
     assert not (project / "coord" / "compiled.json").exists()
+
+
+def reason_in(project, **environment):
+    with zipfile.ZipFile(build(project, "build_wheel", **environment)) as wheel:
+        found = zipfile.Path(wheel, "coord/not_compiled.txt")
+        return found.read_text() if found.exists() else ""
+
+
+def test_a_package_that_could_not_be_compiled_knows_why_and_no_later_one_inherits_that(project):
+    headless = project / "headless"
+    headless.write_text(HEADLESS_COMPILER)
+    headless.chmod(0o755)
+    assert "Python.h: No such file" in reason_in(project, COORD_PURE="", CC=str(headless))
+    assert reason_in(project, COORD_PURE="", CC="/no/cc") == "there is no C compiler /no/cc"
+    assert reason_in(project, COORD_PURE="1") == ""
 
 
 def test_an_installation_without_compiling_removes_what_an_earlier_one_compiled(project):
     for path in ("coord__mypyc", "coord/one", "coord/gone"):
         (project / f"{path}{SUFFIX}").write_bytes(b"of older sources")
+    (project / "coord" / "not_compiled.txt").write_text("there is no C compiler")
     build(project, "build_editable", COORD_PURE="1")
+    assert not (project / "coord" / "not_compiled.txt").exists()
     assert compiled_in(project) == []
 
 
