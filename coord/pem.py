@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
+from weakref import WeakSet
 
 _KEY: Final = b" PRIVATE KEY-----"
 _ENCRYPTED: Final = b"ENCRYPTED"
@@ -61,6 +62,16 @@ def reason_of(error: ssl.SSLError, own: str = "this replica") -> str:
 
 
 Made = TypeVar("Made")
+_in_use: "WeakSet[Renewed[Any]]" = WeakSet()
+
+
+def read_anew() -> None:
+    """Have all files of this process read before their next use, also those that look unchanged.
+
+    `cp -p` keeps the time of a file, and some tools of deployment give all files the same one.
+    """
+    for each in list(_in_use):
+        each.expire()
 
 
 class Renewed(Generic[Made]):
@@ -82,6 +93,11 @@ class Renewed(Generic[Made]):
         self._made = make()
         self._fault = ""
         self._try_again_s = math.inf
+        _in_use.add(self)
+
+    def expire(self) -> None:
+        """Read the files before the next use; any thread may call this."""
+        self._try_again_s = -math.inf
 
     @property
     def newest(self) -> Made:

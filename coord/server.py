@@ -340,7 +340,7 @@ async def run(config: Config, join: Join | None = None) -> None:
     service_manager = ServiceManager(os.environ)
     fault = ""
     warn = partial(_warn, config.id)
-    with trio.open_signal_receiver(*_signals()) as signals:
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         for line in config.doubts:
             warn(line)
         if not await can_begin(config, warn, service_manager, signals):
@@ -351,12 +351,6 @@ async def run(config: Config, join: Join | None = None) -> None:
                 return
             gc.unfreeze()  # what lived as long as that replica
     raise StopError(fault)
-
-
-def _signals() -> list[signal.Signals]:
-    """What ends a replica; a closed terminal does not where it was started with `nohup`."""
-    is_deaf = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    return [signal.SIGTERM, signal.SIGINT, *(() if is_deaf else (signal.SIGHUP,))]
 
 
 def _tell(replica: int, line: Line) -> None:

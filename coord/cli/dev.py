@@ -20,6 +20,7 @@ import click
 import trio
 
 import coord
+from coord.cli.hangups import Hangups
 from coord.cli.hold import GuardianProcess
 from coord.cli.running import Child, start_failure, taken_signals
 from coord.cli.servers import monitor
@@ -38,6 +39,8 @@ CONSOLE_PORT_OFFSET = 1000
 """So do the admin addresses of `--console`."""
 _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 _PR_SET_PDEATHSIG = 1
+_ENDING = (signal.SIGINT, signal.SIGTERM)
+"""What ends the ensemble; `Hangups` makes a SIGTERM of a terminal that hangs up."""
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -77,9 +80,13 @@ def dev(  # noqa: PLR0913 - one for each option
         for number in _ports(port + offset, replicas):
             if fault := _fault(first.host, number):
                 _refuse(fault)
+    hangups: Hangups = click.get_current_context().obj
     with _folder(data, replicas) as folder, _Signals() as signals:
         status = 0
         ensemble = _Ensemble(folder, replicas, _rules(quorums, ttl=ttl), first, log)
+        hangups.pass_on(ensemble.rotate_logs)
+        if command:
+            hangups.keep_nohup()
         if console:
             ensemble.serve_consoles()
         try:
@@ -158,7 +165,7 @@ class _Ensemble:
                     [sys.executable, "-P", "-m", "coord", "serve", *self._options, str(path)],
                     env=os.environ | {"PYTHONPATH": _python_path()},
                     start_new_session=True,
-                    preexec_fn=_end_with_parent,
+                    preexec_fn=_prepare_replica,
                 )
             )
         deadline = time.monotonic() + SERVES_WITHIN_S
@@ -188,7 +195,7 @@ class _Ensemble:
 
     def stop(self) -> None:
         """End all replicas, at once when another signal comes; none is left behind."""
-        for number in _signals():
+        for number in _ENDING:
             signal.signal(number, self._kill)
         for process in self._processes:
             if process.poll() is None:
@@ -200,6 +207,11 @@ class _Ensemble:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
+
+    def rotate_logs(self) -> None:
+        """Let the replicas open their log anew: it is the file that this process writes to."""
+        for process in self._processes:
+            process.send_signal(signal.SIGHUP)
 
     def _kill(self, _signal: int, _frame: object) -> None:
         for process in self._processes:
@@ -256,8 +268,9 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
         child.signal(number)
 
 
-def _end_with_parent() -> None:
+def _prepare_replica() -> None:
     """Let a replica, being started, end with this process, also when that is killed."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the replica takes it
     if _prctl is not None:  # at once, for whoever starts the ensemble again wants its ports
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
@@ -346,14 +359,8 @@ def _replicas_kept(data: Path) -> int:
     return file.read_text(encoding="utf-8").splitlines().count("[[replicas]]")
 
 
-def _signals() -> list[signal.Signals]:
-    """What ends the ensemble; a closed terminal does not after `nohup`."""
-    is_deaf = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    return [signal.SIGINT, signal.SIGTERM, *(() if is_deaf else (signal.SIGHUP,))]
-
-
 class _Signals:
-    """SIGINT, SIGTERM and SIGHUP: they end the ensemble instead of leaving it behind.
+    """SIGINT and SIGTERM: they end the ensemble instead of leaving it behind.
 
     They are raised only where everything that was started is known, and only one at a time: several
     may come at once, and the second must not break off what the first one began.
@@ -365,7 +372,7 @@ class _Signals:
         """The one that came last and was not raised; 0: none."""
 
     def __enter__(self) -> "_Signals":
-        self._before = {number: signal.signal(number, self._come) for number in _signals()}
+        self._before = {number: signal.signal(number, self._come) for number in _ENDING}
         return self
 
     def __exit__(self, *_exception: object) -> None:

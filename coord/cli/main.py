@@ -8,6 +8,8 @@ from types import FrameType
 
 import click
 
+from coord.cli.hangups import Hangups
+
 COMMANDS = {
     "backup": "coord.cli.backup",
     "dev": "coord.cli.dev",
@@ -28,6 +30,8 @@ COMMANDS = {
     "watch": "coord.cli.watch",
 }
 """Command -> its module, which holds a click command of the same name: `import_` for `import`."""
+SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
+"""These may run as services, and so may `backup --follow`: `Hangups` takes their SIGHUP."""
 
 
 class Commands(click.Group):
@@ -44,6 +48,14 @@ class Commands(click.Group):
         attribute = f"{name}_" if iskeyword(name) else name
         command: click.Command = getattr(import_module(COMMANDS[name]), attribute)
         return command
+
+    def resolve_command(
+        self, context: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command; a service takes SIGHUP before its imports, which last a second."""
+        if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
+            context.obj = context.with_resource(Hangups())
+        return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:
         """Carry out the command; as process 1 of a container, too, it ends when it is told to."""

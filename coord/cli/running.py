@@ -1,6 +1,7 @@
 """What stays connected and runs another command: the ground of `coord lock`, `elect` and `watch`.
 
-Signals are taken from the first moment on: they reach the command while one runs, and end all else.
+Signals are taken from the first moment on: they reach the command while one runs, and end all else,
+but for a SIGHUP that comes from no terminal (`hangups`).
 What goes wrong with the servers is said in one line, and in the exit status.
 
 The command that is run has its own process group, so that a signal reaches all it has started, and,
@@ -21,9 +22,11 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import IO, Final, NoReturn, Self
 
+import click
 import trio
 
 from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG
+from coord.cli.hangups import Hangups
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, shown
 from coord.client import Client, ClientConfig, ZooKeeperError, connect
 
@@ -57,11 +60,13 @@ class Running(abc.ABC):
         self._child: Child | None = None
         """What runs now."""
         self._status = 0
+        self._hangups: Hangups = click.get_current_context().obj
 
     def main(self) -> NoReturn:
         """Run it, and end this process with the exit status."""
         if self.command:
             refuse_missing(self.command)
+            self._hangups.keep_nohup()
         try:
             sys.exit(trio.run(self.run))
         except KeyboardInterrupt:
@@ -100,6 +105,11 @@ class Running(abc.ABC):
         self._status = 128 + number
         return True
 
+    def _pass_on_reload(self) -> None:
+        """Let the child have a SIGHUP that comes from no terminal: it may be a service, too."""
+        if self._child is not None:
+            self._child.signal(signal.SIGHUP)
+
     def _give_up(self, sentence: str, status: int) -> None:
         print(f"coord: {sentence}", file=sys.stderr)
         self._status = status
@@ -112,7 +122,9 @@ class Running(abc.ABC):
         with trio.open_signal_receiver(*taken_signals()) as arriving:
             task_status.started()
             async for number in arriving:
-                if self._take(number):
+                if number == signal.SIGHUP and not self._hangups.take():
+                    self._pass_on_reload()
+                elif self._take(number):
                     everything.cancel()
 
     async def _connect(self) -> None:

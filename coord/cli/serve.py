@@ -10,9 +10,11 @@ import attrs
 import click
 import trio
 
+from coord.cli.hangups import Hangups
 from coord.cli.stderr import log_options, logging_to_stderr
 from coord.cli.version import outdated
 from coord.config import Config, ConfigError, load
+from coord.pem import read_anew
 from coord.tasks.faults import described
 
 LOG = logging.getLogger(__name__)
@@ -27,15 +29,18 @@ UNUSABLE: Final = 2
 @click.option("--join", metavar="HOSTS", default="", help="the same as the key `join`")
 @log_options
 def serve(config: Path, join: str, log_level: str, log_format: str) -> None:
-    """Run one replica until SIGTERM, SIGINT or SIGHUP.
+    """Run one replica until SIGTERM or SIGINT, or until its terminal hangs up.
 
-    A leader hands over first; a second signal ends it without.
+    A leader hands over first; a second signal ends it without. After logrotate's SIGHUP the
+    replica opens its log file and its certificates anew, and serves on.
 
     With --join CONFIG names this replica alone: it asks a running ensemble who the others are.
 
     Exit status: 0 after an orderly end, 2 for a configuration or a data folder that cannot be
     used, 1 when the replica had to stop (a failed disk, damage that cannot be repaired).
     """
+    hangups: Hangups = click.get_current_context().obj
+    hangups.pass_on(read_anew)
     with logging_to_stderr(log_level, log_format):
         status = _serve(config, join)
     sys.exit(status)

@@ -42,6 +42,7 @@ def watch(
 
     Exit status: with --once and --fail that of the last COMMAND; 69 when no server answers, 1 when
     the servers refuse, 2 for wrong usage, 128 + n after signal n, which COMMAND gets as well.
+    SIGHUP counts only when the terminal hangs up; any other one opens the log file anew.
     """
     Watching(hosts, path, command, as_json=as_json, once=once, fail=fail).main()
 
@@ -88,6 +89,9 @@ class Watching(Running):
         if self._child is None or number not in (signal.SIGUSR1, signal.SIGUSR2):
             self._signal = number
         return super()._take(number)
+
+    def _pass_on_reload(self) -> None:
+        """Pass on nothing: the signal would end the command, and leave a change half handled."""
 
     async def _work(self, zk: Client) -> None:
         async for state in zk.watch(self.path):

@@ -25,7 +25,7 @@ def test_systemd_hears_who_serves_and_each_line_has_its_time(tmp_path):
         with ensemble:
             while b"READY=1" not in manager.recv(4096):
                 pass
-            process.signal(signal.SIGHUP)  # its terminal is closed
+            process.signal(signal.SIGTERM)
             while b"STOPPING=1" not in manager.recv(4096):
                 pass
             wait_for(lambda: not process.running, "an end")

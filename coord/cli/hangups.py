@@ -1,0 +1,153 @@
+"""SIGHUP to a command that runs for long: either its terminal has hung up, or its log was rotated.
+
+Rules
+
+1. The signal ends the command only if a terminal has started the command without `nohup`, and that
+   terminal goes at the same moment. A shell that was left by `exit` sends no signal. Its jobs are
+   services from then on, and a later SIGHUP is logrotate's.
+2. After any other SIGHUP, standard output and error go to the files that now have the names which
+   theirs had at the start. A thread opens them: no replica waits for the disk of its log.
+
+This module imports the standard library alone, so that it takes the signal early in a start.
+"""
+
+import errno
+import logging
+import math
+import os
+import select
+import signal
+import stat
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, Self
+
+LOG = logging.getLogger(__name__)
+SAME_MOMENT_S: Final = 0.5
+"""A shell passes the signal on just before it ends, and `sudo` may do so just after."""
+_STREAMS: Final = (1, 2)
+
+
+class Hangups:
+    """A context in which SIGHUP follows the rules; a terminal that hangs up acts as SIGTERM."""
+
+    def __init__(self) -> None:
+        self._before = signal.getsignal(signal.SIGHUP)
+        self._logs = {each: name for each in _STREAMS if (name := _file_name(each))}
+        self._is_bound = self._before != signal.SIG_IGN and _has_terminal()
+        self._session = _session_leader() if self._is_bound else None
+        if self._session is None:  # the time of the terminal's end will not be known
+            self._is_bound &= os.isatty(2)
+        self._came_s = -math.inf
+        """When the last signal came."""
+        self._left_s = math.inf
+        """When the leader of the terminal's session ended: the shell, as a rule."""
+        self._is_ending = False
+        self._pass_on: Callable[[], None] = lambda: None
+        self._woken, self._wake = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+
+    def __enter__(self) -> Self:
+        signal.signal(signal.SIGHUP, self._come)
+        threading.Thread(target=self._wait, name="hangups", daemon=True).start()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        signal.signal(signal.SIGHUP, self._before)
+        os.close(self._wake)
+
+    def keep_nohup(self) -> None:
+        """Ignore the signal again after `nohup`, so that child processes inherit that."""
+        if self._before == signal.SIG_IGN:
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+    def pass_on(self, reload: Callable[[], None]) -> None:
+        """Call this, in another thread, after each SIGHUP that comes from no terminal."""
+        self._pass_on = reload
+
+    def take(self) -> bool:
+        """Take a SIGHUP: return True if the terminal has hung up, else open the logs anew."""
+        self._came_s = time.monotonic()
+        if self._is_bound and self._came_s < self._left_s + SAME_MOMENT_S and not _has_terminal():
+            return True
+        with suppress(BlockingIOError):  # the thread has enough to wake for
+            os.write(self._wake, b".")
+        return False
+
+    def _come(self, _number: int, _frame: object) -> None:
+        # Both the shell and the kernel send one, and a second SIGTERM would cut a hand-over short.
+        if self.take() and not self._is_ending:
+            self._is_ending = True
+            signal.raise_signal(signal.SIGTERM)
+
+    def _wait(self) -> None:
+        """Open the logs after each signal, and note when the shell ends."""
+        events = select.poll()
+        for each in (self._woken, self._session):
+            if each is not None:
+                events.register(each, select.POLLIN)
+        while True:
+            if self._session in dict(events.poll()):
+                events.unregister(self._session)
+                self._left_s = time.monotonic()
+                if self._left_s < self._came_s + SAME_MOMENT_S:
+                    os.kill(os.getpid(), signal.SIGHUP)  # that one was the shell's last word
+            elif os.read(self._woken, 4096):
+                self._pass_on()
+                self._open_logs()
+            else:
+                break
+        os.close(self._woken)
+        if self._session is not None:
+            os.close(self._session)
+
+    def _open_logs(self) -> None:
+        faults = {}
+        for descriptor, name in self._logs.items():
+            try:
+                _open_anew(descriptor, name)
+            except OSError as error:
+                faults[name] = error.strerror
+        for name, why in faults.items():
+            LOG.warning("SIGHUP: cannot open %s anew: %s; lines go to the old file", name, why)
+        if not faults:
+            done = "the log is opened anew" if self._logs else "there is no log file to open anew"
+            LOG.info("SIGHUP: %s", done)
+
+
+def _has_terminal() -> bool:
+    """Whether this process has a controlling terminal; a hang-up takes that away."""
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
+    except OSError as error:
+        return error.errno in (errno.EMFILE, errno.ENFILE)  # that says nothing of a terminal
+    return True
+
+
+def _session_leader() -> int | None:
+    """Return a descriptor that is readable once the session's leader has ended; Linux 5.3."""
+    try:
+        return os.pidfd_open(os.getsid(0))
+    except (AttributeError, OSError):
+        return None
+
+
+def _file_name(descriptor: int) -> str:
+    """Return the name of the regular file that a descriptor leads to; "" for anything else."""
+    with suppress(OSError):
+        found = os.fstat(descriptor)
+        if stat.S_ISREG(found.st_mode) and found.st_nlink:
+            return os.readlink(f"/proc/self/fd/{descriptor}")
+    return ""
+
+
+def _open_anew(descriptor: int, name: str) -> None:
+    """Let a descriptor append to the file of this name; a new one is as private as the old one."""
+    old = os.fstat(descriptor)
+    with suppress(FileNotFoundError):
+        if os.path.samestat(old, os.stat(name)):
+            return  # perhaps only whoever started this process may open it
+    new = os.open(name, os.O_WRONLY | os.O_APPEND | os.O_CREAT, stat.S_IMODE(old.st_mode))
+    os.dup2(new, descriptor)
+    os.close(new)
