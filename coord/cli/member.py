@@ -34,6 +34,8 @@ from coord.wire.requests import AlterReply, EnsembleTold, MemberTold
 
 SILENCE_S: Final = 30.0
 """When it has followed nobody for so long, nobody waits on for a replica to catch up."""
+STARTS_WITHIN_S: Final = 30.0
+"""So long a replica that was just started may take until it answers."""
 UNFOUNDED: Final = "0" * 16
 """What a replica says of its ensemble that has none yet."""
 ID: Final = click.IntRange(1, 255)
@@ -372,9 +374,16 @@ async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> No
         return
     replica, place = new_member.id, new_member.client
     said = await _asked(place, reconfig.tls)
+    if not said:  # a proxy, as Docker's, accepts connections before the replica does
+        print(f"waiting for replica {replica} to answer at {place}", flush=True)
+        with trio.move_on_after(STARTS_WITHIN_S):
+            while not said:
+                await trio.sleep(ASK_AGAIN_S)
+                said = await _asked(place, reconfig.tls)
     if said is None:
         raise ReconfigError(
-            f"nobody answers at {place}: start replica {replica} there first, or say --no-check"
+            f"nobody answers at {place} within {STARTS_WITHIN_S:g} s: start replica {replica} there"
+            " first, or say --no-check"
         )
     if said.get("coord_replica") != str(replica):
         who = f"replica {said['coord_replica']}" if "coord_replica" in said else "no replica"

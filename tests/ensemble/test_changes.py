@@ -43,7 +43,8 @@ def refused(*arguments):
     return line
 
 
-def test_what_cannot_be_is_refused_and_changes_nothing(ensemble):
+def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
+    monkeypatch.setattr("coord.cli.member.STARTS_WITHIN_S", 0.5)
     before = coord_here("member", "list").stdout
     assert "start replica 6 there first" in refused("member", "add", *places(ensemble, 6))
     ensemble.estrange(6)
@@ -60,8 +61,8 @@ def test_what_cannot_be_is_refused_and_changes_nothing(ensemble):
 def test_members_and_quorums_change_and_sessions_go_on(ensemble):
     with kazoo(ensemble.hosts_of(FOUNDERS)) as client:
         client.create("/mine", ephemeral=True)
-        appear(ensemble, 4)
         assert "after:  voters 1," in done("member", "add", *places(ensemble, 4), "--dry-run")
+        ensemble.processes[4].start()  # as `systemctl start --no-block`: it does not listen yet
         assert done("member", "add", *places(ensemble, 4)) == "replica 4 votes"
         assert done("quorum", "set", "simple L=3 R=2") == "quorums: simple L=3 R=2"
         appear(ensemble, 5)
