@@ -19,7 +19,7 @@ NOT_SERVING: Final = 1
 DISK_FULL: Final = 3
 """A replica refuses writes that take room."""
 VOTE_LOST: Final = 4
-"""A voter does not count: it is away, its disk hangs, or it has lost the one that it had."""
+"""A voter does not count: it is away or cut off, its disk hangs, or it has lost the one that it had."""
 
 Row = Mapping[str, str]
 """What a replica says, by names without `zk_`; or its `fault`."""
@@ -60,7 +60,7 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     if system is None:  # nothing is founded, and they say what that lacks
         findings = sorted({row["coord_missing"] for row in told if row.get("coord_missing")})
     else:
-        findings = _abilities(told, system, up, voteless)
+        findings = _abilities(rows, system, up, voteless)
     if voteless:
         is_led = any(map(_serves, told))
         way = f". If it stays so: `coord member readmit {min(voteless)}`" if is_led else ""
@@ -68,7 +68,9 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
             f"without a vote: {named(sorted(voteless))}. The disk with which it was admitted is"
             f" lost, or not mounted at data_dir{way}"
         )
-    if left_out := _left_out(rows, newest):
+    if former := sorted(int(row["coord_replica"]) for row in told if is_former(row, rows)):
+        findings.append(f"no member any more: {named(former)}. {FORMER}")
+    if left_out := _left_out(rows):
         findings.append(left_out)
     if hanging:
         findings.append(
@@ -81,29 +83,45 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
 
 def known_as(silent: Row, rows: Sequence[Row]) -> int:
     """Return the id of a replica that does not answer, by its address; 0 when nobody knows it."""
-    for row in rows:
-        for key, address in row.items():
-            if address == silent["address"] and key.startswith(CLIENT):
-                return int(key.removeprefix(CLIENT))
-    return 0
+    known = (member for member, place in members_of(rows).items() if place == silent["address"])
+    return next(known, 0)
 
 
-def _left_out(rows: Sequence[Row], newest: Row) -> str:
+def members_of(rows: Sequence[Row]) -> dict[int, str]:
+    """Return each member's client address, by the newest log that tells them; "": not known."""
+    telling = [row for row in rows if any(key.startswith(CLIENT) for key in row)]
+    return {
+        int(key.removeprefix(CLIENT)): address
+        for key, address in (newest_of(telling) if telling else {}).items()
+        if key.startswith(CLIENT)
+    }
+
+
+def is_former(row: Row, rows: Sequence[Row]) -> bool:
+    """Whether a replica that answers was removed from the ensemble, and runs on."""
+    return _is_outside(row, rows) and bool(int(row.get("coord_ensemble", "0"), 16))
+
+
+def _is_outside(row: Row, rows: Sequence[Row]) -> bool:
+    members = members_of(rows)
+    return bool(members) and int(row.get("coord_replica", "0")) not in members
+
+
+def _left_out(rows: Sequence[Row]) -> str:
     """Say which members were not asked, and who is silent and none of them; "": all is well.
 
     Who asks a single replica means that one.
     """
-    asked = {row.get("coord_replica") or str(known_as(row, rows)) for row in rows}
-    others = [
-        address
-        for key, address in newest.items()
-        if key.startswith(CLIENT) and key.removeprefix(CLIENT) not in asked
-    ]
-    if not others or len(rows) == 1:
+    members = members_of(rows)
+    if not members or len(rows) == 1:
         return ""
+    asked = {int(row.get("coord_replica") or known_as(row, rows)) for row in rows}
+    others = sorted(members[each] or f"replica {each}" for each in members.keys() - asked)
     strangers = [row["address"] for row in rows if "fault" in row and not known_as(row, rows)]
-    unknown = f"no member is known at {', '.join(strangers)}; " if strangers else ""
-    return f"{unknown}not asked: {', '.join(sorted(others))}"
+    parts = [f"no member is known at {', '.join(strangers)}"] if strangers else []
+    parts += [f"not asked: {', '.join(others)}"] if others else []
+    way = ". Take a former member's address out of --hosts or COORD_HOSTS" if strangers else ""
+    return "; ".join(parts) + way
 
 
 def _status(rows: Sequence[Row], told: Sequence[Row], lacks_votes: bool) -> int:  # noqa: FBT001
@@ -184,32 +202,44 @@ def _votes(told: Sequence[Row], voters: set[int], silent: set[int]) -> tuple[set
 
 
 def _abilities(
-    told: Sequence[Row], system: QuorumSystem, up: set[int], voteless: set[int]
+    rows: Sequence[Row], system: QuorumSystem, up: set[int], voteless: set[int]
 ) -> list[str]:
     """What works, what may stop it, and what would mend it."""
+    told = [row for row in rows if "coord_replica" in row]
     is_served = any(map(_serves, told))
     missing = shortage(system, up, voteless, has_leader=is_served)
-    if not is_served:
-        return [missing, READS_WITHOUT_LEADER] if missing else [ELECTING, READS_WITHOUT_LEADER]
-    findings = [missing or f"writes and reads work: {_spare(system, up)}"]
     absent = set(system.members) - up - voteless - _hanging(told)
-    if absent and not missing:
+    cut_off = absent & {int(row["coord_replica"]) for row in told}
+    stopped = _stopped(rows, absent - cut_off)
+    unheard = absent - cut_off - stopped
+    findings = [
+        missing or (f"writes and reads work: {_spare(system, up)}" if is_served else ELECTING)
+    ]
+    if stopped and is_served and not missing:
         findings.append(
-            f"away: {named(sorted(absent))}. Start {'it' if len(absent) == 1 else 'them'} again"
+            f"away: {named(sorted(stopped))}. Start {'it' if len(stopped) == 1 else 'them'} again"
         )
-    return [*findings, *_leaderless(told)]
+    for what, replicas in ((CUT_OFF, cut_off), (UNHEARD, unheard)):
+        if replicas:
+            findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")
+    return [*findings, *(_leaderless(told, cut_off) if is_served else [READS_WITHOUT_LEADER])]
 
 
-def _leaderless(told: Sequence[Row]) -> Iterator[str]:
+def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:
+    """Those whose hosts refuse connections. One that says nothing may run behind a cut."""
+    refusing = [known_as(row, rows) for row in rows if "refused" in row.get("fault", "")]
+    unplaced = {replica for replica in silent if not members_of(rows).get(replica)}
+    return silent & set(refusing) | (unplaced if refusing.count(0) >= len(unplaced) else set())
+
+
+def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
     """Who follows nobody while others do, and why that is."""
-    members = {key for key in newest_of(told) if key.startswith(CLIENT)}
     found: dict[str, list[int]] = {}
     for row in told:
-        if not _serves(row):
-            is_member = not members or f"{CLIENT}{row['coord_replica']}" in members
-            is_new = not int(row.get("coord_ensemble", "0"), 16)
-            what = "without a leader" if is_member else NEW if is_new else REMOVED
-            found.setdefault(what, []).append(int(row["coord_replica"]))
+        replica = int(row["coord_replica"])
+        if not (_serves(row) or replica in cut_off or is_former(row, told)):
+            what = NEW if _is_outside(row, told) else "without a leader"
+            found.setdefault(what, []).append(replica)
     for what, replicas in found.items():
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
@@ -221,12 +251,19 @@ def _spare(system: QuorumSystem, up: set[int]) -> str:
 
 
 NEW: Final = "no member yet"
-REMOVED: Final = "no member any more"
+CUT_OFF: Final = "cut off"
+UNHEARD: Final = "not heard"
 WAYS_OUT: Final = {
     "without a leader": "If it stays so, look at its log",
     NEW: "Let it in with `coord member add`",
-    REMOVED: "Stop it: it may come back with an empty data folder, and a new id",
+    CUT_OFF: (
+        "The process runs, but the leader does not hear it. If it stays so, look at the network"
+        " between their `peer` addresses, and at its log"
+    ),
+    UNHEARD: "Where a process runs, it hangs or the network to it is cut; where none runs, start it",
 }
+
+FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"
 
 SILENCE: Final = "no replica answers: start them, or look at the addresses"
 

@@ -53,7 +53,7 @@ STOPPED = "writes stop: start replica 2 or 3 ("
             "or not mounted at data_dir. If it stays so: `coord member readmit 3`",
         ),
         ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTE_LOST, "disk hangs at replica 3"),
-        ([replica(1, "leader", "1 2")], VOTE_LOST, "away: replica 3. Start it again"),
+        ([replica(1, "leader", "1 2")], VOTE_LOST, "not heard: replica 3. Where a"),
         ([LEADER, replica(2, writes_refused="1"), replica(3)], DISK_FULL, "replica 2: delete"),
         ([replica(2, writes_refused="1", log_disk_short="1")], DISK_FULL, "log's own volume"),
         ([LEADER, replica(2, "looking"), replica(3)], NOT_SERVING, "without a leader: replica 2."),
@@ -69,6 +69,47 @@ def test_it_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
     assert words in "\n".join(verdict.findings)
     assert verdict.status_for(2) == verdict.status_for(1, strict=True) == status
     assert verdict.status_for(1) == (NOT_SERVING if status == NOT_SERVING else 0)
+
+
+SILENT = SECOND_DOWN | {"fault": "no answer within 2 s"}
+UNROUTED = SECOND_DOWN | {"fault": "No route to host"}
+
+
+@pytest.mark.parametrize(
+    ("second", "words"),
+    [
+        (replica(2, "looking", "2"), "cut off: replica 2. "),
+        (replica(2), "cut off: replica 2. "),  # its lease has not ended yet
+        (SILENT, "not heard: replica 2. "),
+        (UNROUTED, "not heard: replica 2. "),
+    ],
+)
+def test_nobody_is_told_to_start_a_replica_that_may_run(second, words):
+    _works, finding = diagnose([replica(1, "leader", "1 3"), second, replica(3)]).findings
+    assert finding.startswith(words)
+    assert "network" in finding
+
+
+def test_at_a_host_that_is_cut_off_the_network_is_named():
+    findings = diagnose(
+        [replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}]
+    ).findings
+    assert any(each.startswith("not heard: replicas 2 and 3. ") for each in findings)
+
+
+@pytest.mark.parametrize("state", ["leader", "looking"])
+@pytest.mark.parametrize(
+    "third",
+    [
+        DOWN | {"address": "c3:2181"},
+        replica(3, "looking", "3", ensemble="1f", client_3="c3:2181"),  # it has missed its removal
+    ],
+)
+def test_a_former_member_is_called_that(state, third):
+    two = {"voters": "1 2", "client_1": "c1:2181", "commit_index": "9"}
+    rows = [replica(1, state, "1 2", **two), replica(2, "looking", "1 2", **two), third]
+    (finding,) = [each for each in diagnose(rows).findings if "former member" in each]
+    assert "c3:2181" in finding or "replica 3" in finding
 
 
 @pytest.mark.parametrize("upgraded", [(), (1,), (2, 3)])
