@@ -19,7 +19,7 @@ NOT_SERVING: Final = 1
 DISK_FULL: Final = 3
 """A replica refuses writes that take room."""
 VOTE_LOST: Final = 4
-"""A voter does not count: it is away or cut off, its disk hangs, or it has lost the one that it had."""
+"""A voter does not count: it is away or cut off, its disk hangs, or it has lost its disk."""
 
 Row = Mapping[str, str]
 """What a replica says, by names without `zk_`; or its `fault`."""
@@ -212,9 +212,7 @@ def _abilities(
     cut_off = absent & {int(row["coord_replica"]) for row in told}
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
-    findings = [
-        missing or (f"writes and reads work: {_spare(system, up)}" if is_served else ELECTING)
-    ]
+    findings = [missing or (_working(system, up) if is_served else ELECTING)]
     if stopped and is_served and not missing:
         findings.append(
             f"away: {named(sorted(stopped))}. Start {'it' if len(stopped) == 1 else 'them'} again"
@@ -244,10 +242,10 @@ def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
 
-def _spare(system: QuorumSystem, up: set[int]) -> str:
-    """How many more may fail."""
+def _working(system: QuorumSystem, up: set[int]) -> str:
+    """Say that all works, and how many more may fail."""
     borne = tolerance(LiveVoters(system, frozenset(up)))
-    return str(borne) if borne.led else "the next failure may stop them"
+    return f"writes and reads work: {borne if borne.led else 'the next failure may stop them'}"
 
 
 NEW: Final = "no member yet"
@@ -260,7 +258,7 @@ WAYS_OUT: Final = {
         "The process runs, but the leader does not hear it. If it stays so, look at the network"
         " between their `peer` addresses, and at its log"
     ),
-    UNHEARD: "Where a process runs, it hangs or the network to it is cut; where none runs, start it",
+    UNHEARD: "Where a process runs, it hangs or the network to it is cut; else start it",
 }
 
 FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"

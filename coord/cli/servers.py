@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from coord.config import Config
 
 DEFAULT_HOSTS = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
+NOT_SET = "neither --hosts nor COORD_HOSTS is set"
 TIMEOUT_S = 2.0
 """A replica that takes longer is reported as not answering."""
 CONNECTED_WITHIN_S = 10.0
@@ -33,6 +34,14 @@ hosts_option = click.option(
     show_default="COORD_HOSTS, else the three of `coord dev`",
     help="Client addresses, host:port separated by commas, or a name with SRV records.",
 )
+
+
+def is_guessed(hosts: str) -> bool:
+    """Whether these are the addresses of `coord dev`, taken because the user has named none."""
+    context = click.get_current_context(silent=True)
+    source = None if context is None else context.get_parameter_source("hosts")
+    is_default = source is click.core.ParameterSource.DEFAULT and hosts == DEFAULT_HOSTS
+    return is_default and "COORD_HOSTS" not in os.environ
 
 
 def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None) -> str:
@@ -99,7 +108,7 @@ def tls_of_file(config: "Config") -> "Tls | None":
 
 def shown(hosts: str) -> str:
     """Return where servers are, for others to read: behind its "?" a URL may have a password."""
-    return hosts.partition("?")[0]
+    return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
 
 
 def printable(text: str) -> str:

@@ -4,7 +4,7 @@ import json
 import os
 import ssl
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NoReturn
 
 import attrs
@@ -15,8 +15,8 @@ from rich.table import Table
 from rich.text import Text
 
 from coord.cli.console import TABLE_WIDTH
-from coord.cli.diagnosis import diagnose, known_as, newest_of
-from coord.cli.servers import TIMEOUT_S, hosts_option, monitor
+from coord.cli.diagnosis import diagnose, is_former, known_as, newest_of
+from coord.cli.servers import TIMEOUT_S, hosts_option, is_guessed, monitor
 from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots
 from coord.client import ClientConfig, ClientConfigError
 from coord.client.servers import service_of
@@ -44,6 +44,8 @@ def status(
 ) -> None:
     """Show every replica, and say what is wrong, what still works, and what to do.
 
+    Without --hosts and COORD_HOSTS it asks `coord dev`, else the ensemble of this host's replica.
+
     COORD_TLS_CA and the other COORD_TLS variables, or zks://HOSTS?tls_ca=FILE, are for replicas
     that speak TLS.
 
@@ -61,6 +63,8 @@ def status(
     try:
         config = _config(hosts)
         tls = None if config.tls is None else config.tls.context()
+        if is_guessed(hosts):
+            config, tls = _found_here(tls)
         service = service_of(config.hosts.addresses[0][0])
     except ClientConfigError as error:
         _refuse(error.faults)
@@ -86,6 +90,16 @@ def _config(hosts: str) -> ClientConfig:
         return ClientConfig.from_url(hosts)
     tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
     return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
+
+
+def _found_here(tls: ssl.SSLContext | None) -> tuple[ClientConfig, ssl.SSLContext | None]:
+    """Find whom to ask and how, and tell the user of that choice."""
+    from coord.cli.own_host import hosts_here
+
+    found = hosts_here(tls)
+    if found.note:
+        print(f"coord: {found.note}", file=sys.stderr)
+    return _config(found.hosts), found.tls
 
 
 def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
@@ -143,13 +157,19 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     for line in (_releases(rows), _share_by_votes(rows)):
         if line:
             say(line)
-    for row in rows:
-        if "fault" in row:
-            say(f"{row['address']} does not answer: {row['fault']}")
-        for key in sorted(key for key in row if key.startswith("coord_warning_")):
-            say(f"{row['address']}: {row[key]}")
-    for finding in findings:
-        say(finding)
+    for line in (*(remark for row in rows for remark in _remarks(row)), *findings):
+        say(line)
+
+
+def _remarks(row: Row) -> Iterator[str]:
+    """Say what is wrong with one replica."""
+    address = row["address"]
+    if "fault" in row:
+        yield f"{address} does not answer: {row['fault']}"
+    if reason := row.get("coord_not_compiled"):
+        yield f"{address} is slower than it could be, for it is not compiled: {reason}"
+    for key in sorted(key for key in row if key.startswith("coord_warning_")):
+        yield f"{address}: {row[key]}"
 
 
 def _releases(rows: Sequence[Row]) -> str:
@@ -189,11 +209,15 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
             table.add_row(str(known_as(row, rows) or "?"), row["address"], "does not answer")
             continue
         role = row.get("server_state", "?")
+        if is_former(row, rows):
+            role = "former member"
+        elif row.get("coord_serving") != "1":
+            role += ", no leader"
         applied = row.get("coord_applied_index", "0")
         cells = {
             "replica": row.get("coord_replica", "?"),
             "address": row["address"],
-            "role": role if row.get("coord_serving") == "1" else f"{role}, no leader",
+            "role": role,
             "epoch": _epoch(int(row.get("coord_epoch", "0"))),
             "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
             "applied": applied,

@@ -1,0 +1,108 @@
+"""Which replicas `coord status` asks when nobody names any: the ensemble of this host's replica.
+
+Commands that write do not search: a lock must not move to another ensemble because a process was
+started beside it.
+"""
+
+import logging
+import os
+import ssl
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from coord.cli.diagnosis import members_of
+from coord.cli.servers import DEFAULT_HOSTS, NOT_SET, said_by, tls_of_file
+from coord.config import Config, ConfigError, load
+from coord.wire.address import Address
+
+USUAL_FILE: Final = Path("/etc/coord.toml")
+"""Where the manual puts a replica's configuration; it is there while the replica is stopped."""
+
+
+@attrs.frozen
+class FoundHosts:
+    """Whom to ask."""
+
+    hosts: str
+    """Client addresses, as --hosts takes them."""
+    tls: ssl.SSLContext | None
+    """How to speak to them."""
+    note: str
+    """What the user is told of this choice; "": it is `coord dev`, as expected."""
+
+
+def hosts_here(tls: ssl.SSLContext | None) -> FoundHosts:
+    """Return the replicas of `coord dev`, else the members of the one ensemble that runs here."""
+    running = _answering([Address.parse(each) for each in DEFAULT_HOSTS.split(",")], tls)
+    if len(running) > 1:
+        return FoundHosts(DEFAULT_HOSTS, tls, "")
+    configs, faults = _configurations()
+    for config in configs:
+        if config.listen is None and tls is None and (files := tls_of_file(config)):
+            with suppress(ValueError):
+                tls = files.context()
+        running |= _answering([_entrance(config)], tls)
+    if len({row.get("coord_ensemble") for row in running.values()}) > 1:
+        places = ", ".join(running)
+        return FoundHosts(
+            DEFAULT_HOSTS, tls, f"{NOT_SET}, and several ensembles run here: {places}"
+        )
+    members = members_of(list(running.values()))
+    if not members and configs:  # the replica is stopped, or its ensemble is not founded
+        members = {each.id: each.client_address for each in configs[0].members}
+        members[configs[0].id] = str(_entrance(configs[0]))
+    members |= {int(row["coord_replica"]): place for place, row in running.items()}
+    if hosts := ",".join(place for _member, place in sorted(members.items()) if place):
+        note = f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}"
+        return FoundHosts(hosts, tls, note)
+    note = f"{NOT_SET}, and no replica is found on this host: asking those of `coord dev`"
+    return FoundHosts(DEFAULT_HOSTS, tls, ". ".join([note, *faults[:1]]))
+
+
+def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, dict[str, str]]:
+    """Return what the replicas at these addresses say of themselves, by address."""
+    said = {str(place): said_by(place, tls) or {} for place in places}
+    return {place: row for place, row in said.items() if "coord_replica" in row}
+
+
+def _entrance(config: Config) -> Address:
+    """Return where a client on the same host reaches a replica."""
+    place = config.listen or config.tls_client_address
+    assert place is not None, "a replica listens for clients"
+    if not place.is_wildcard:
+        return place
+    told = config.own.client
+    if config.listen is None and told and not told.is_wildcard:
+        return told  # its certificate has this name
+    return Address("127.0.0.1", place.port)
+
+
+def _configurations() -> tuple[list[Config], list[str]]:
+    """Return those of the replicas of this host, and why others cannot be read."""
+    configs, faults = [], []
+    logging.disable(logging.WARNING)  # the replica has said itself what it found in its file
+    try:
+        for path in [*_files_of_processes()] or filter(os.path.isfile, [USUAL_FILE]):
+            try:
+                configs.append(load(path))
+            except ConfigError as error:
+                faults.append(f"{path}: {error.faults[0]}")
+    finally:
+        logging.disable(logging.NOTSET)
+    return configs, faults
+
+
+def _files_of_processes() -> Iterator[Path]:
+    """Yield the file of each `coord serve` that shares this process's network."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended, or belongs to another user
+            words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+            if "serve" not in words or Path(words[words.index("serve") - 1]).name != "coord":
+                continue
+            if (process / "ns/net").samefile("/proc/self/ns/net"):
+                paths = (process / "cwd" / word for word in words[words.index("serve") + 1 :])
+                yield from filter(Path.is_file, paths)
