@@ -14,16 +14,16 @@ from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
 from coord.duration import seconds_of
 from coord.location import located
-from coord.operations.reconfiguration import DIGEST
 from coord.quorums import QuorumError, excerpt, parse
 from coord.replica.local_sessions import MODES
 from coord.replica.origin import REQUEST_BYTES_MAX
 from coord.sasl import NAMES, KeytabError, logins
+from coord.state.passwords import Algorithms, algorithms_in, hash_size
 from coord.textfile import read_text, toml_of
 from coord.wire.address import Address
 from coord.wire.connection import COMMANDS
 from coord.wire.frames import FRAME_BYTES_MAX
-from coord.zoo_cfg import ZooCfg, is_zoo_cfg
+from coord.zoo_cfg import ZooCfg, is_zoo_cfg, java_flags
 
 LOG = logging.getLogger(__name__)
 ROLES = ("voter", "observer")
@@ -134,9 +134,12 @@ class Config:
     ttl: bool = False
     """Replicated at the founding: whether znodes with a time to live may be created."""
     super_digest: str = ""
-    """Replicated at the founding: "super:<base64 of SHA-1>" of the super user; empty: none."""
+    """Replicated at the founding: "super:<base64 of a hash>" of the super user; empty: none."""
+    digest_algorithm: str = attrs.field(default="", kw_only=True)
+    """Replicated at the founding: what passwords are hashed with, as "SHA3-256"; several with
+    commas between them. Empty: SHA-1, or what a restored backup names."""
     super_users: tuple[str, ...] = ()
-    """Who else is a super user at this replica: "x509:CN=…", "sasl:…"."""
+    """Who else is a super user at this replica: "x509:CN=…", "sasl:…", "digest:user:hash"."""
     require_auth: tuple[str, ...] = ()
     """Schemes by one of which clients must show who they are, "sasl", "digest" or "x509", before
     this replica answers them; none: they need not."""
@@ -177,6 +180,11 @@ class Config:
         """The shortest and the longest that clients get, whatever they ask for."""
         least_ms = max(self.session_min_ms, 2 * self.tick_ms)
         return least_ms, max(self.session_max_ms or 20 * self.tick_ms, least_ms)
+
+    @property
+    def digest_algorithms(self) -> Algorithms:
+        """Those that the file names; raises ValueError."""
+        return algorithms_in(self.digest_algorithm) if self.digest_algorithm else ()
 
     @property
     def own(self) -> ReplicaConfig:
@@ -237,9 +245,9 @@ class Config:
             for key, address in (("peer", item.peer), ("client", item.client))
             if address and address.is_wildcard and (key == "client" or not self.is_alone)
         ]
-        if self.super_digest and not DIGEST.fullmatch(self.super_digest):
+        if self.super_digest and not hash_size(self.super_digest):
             found.append(
-                'super_digest is not "super:" and the base64 of a SHA-1: no password makes anybody'
+                'super_digest is not "super:" and the base64 of a hash: no password makes anybody'
                 " the super user"
             )
         return found
@@ -375,7 +383,7 @@ def load(path: Path) -> Config:
     try:
         text = read_text(path)
         if is_zoo_cfg(text):
-            return _translated(ZooCfg.of(text))
+            return _translated(ZooCfg.of(text, java_flags(path.parent)))
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "
@@ -429,6 +437,7 @@ def _contradictions(config: Config) -> Iterator[str]:
     yield from _shared_addresses(config, places, is_member=config.id in ids)
     yield from _tls_faults(config)
     yield from _client_faults(config)
+    yield from _user_faults(config)
     if config.election_ms < 2 * config.heartbeat_ms:
         yield (
             f"election_ms = {config.election_ms} is less than twice heartbeat_ms = "
@@ -456,9 +465,18 @@ def _client_faults(config: Config) -> Iterator[str]:
     for word in config.four_letter_words:
         if word != "*" and word.encode() not in COMMANDS:
             yield f"four_letter_words: there is no {word!r}"
+
+
+def _user_faults(config: Config) -> Iterator[str]:
     for user in config.super_users:
-        if not user.startswith(("x509:", "sasl:")):
-            yield f'super_users: {user!r} begins with neither "x509:" nor "sasl:"'
+        if not user.startswith(("x509:", "sasl:", "digest:")):
+            yield f'super_users: {user!r} begins with neither "x509:" nor "sasl:" nor "digest:"'
+        elif user.startswith("digest:") and not hash_size(user.removeprefix("digest:")):
+            yield 'super_users: after "digest:" write the user, ":" and the base64 of a hash'
+    try:
+        _ = config.digest_algorithms
+    except ValueError as error:
+        yield f"digest_algorithm: {error}"
     try:
         logins({}, config.sasl_keytab)
     except KeytabError as error:

@@ -6,12 +6,17 @@ there. Somebody who has changed a file, or copied one, believes that it does.
 
 import json
 from collections.abc import Iterator
+from typing import Final
 
 from coord import jute
 from coord.config import Config
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.operations.ensemble import is_for_listening
 from coord.state.genesis import Settings
+
+_ANOTHER_SUPER: Final = (
+    'another one rules (if its password is lost, see "A forgotten super password" in operations.md)'
+)
 
 
 def drift(config: Config, ruling: Configuration) -> tuple[str, ...]:
@@ -53,9 +58,12 @@ def _role(member: EnsembleMember) -> str:
 def _settings(config: Config, encoded: bytes) -> Iterator[str]:
     settings = jute.decode_all(Settings, encoded)
     yield from _compared("ttl", config.ttl, settings.ttl_nodes)
+    if config.digest_algorithms:
+        named, used = config.digest_algorithms, settings.digest_algorithms
+        yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
     # A file need not hold it. The hash of a password is no text for a log.
     if config.super_digest not in ("", settings.super_digest):
-        ruling = "another one rules" if settings.super_digest else "the ensemble has none"
+        ruling = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
         yield f"super_digest: {ruling}"
 
 

@@ -521,7 +521,7 @@ def _genesis(config: Config) -> Settings:
         path_key=secrets.token_bytes(16),
         super_digest=config.super_digest or None,
         ttl_nodes=config.ttl,
-    )
+    ).with_digest_algorithms(config.digest_algorithms)
 
 
 def _console_file(name: str) -> bytes:

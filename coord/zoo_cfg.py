@@ -8,8 +8,11 @@ ZooKeeper's files need not say where the clients of other servers connect. Then 
 that, as with ZooKeeper, rather than a guess: the members must be the same in every file.
 """
 
+import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import attrs
@@ -32,6 +35,10 @@ _CLOSES_A_DOOR: Final = re.compile(
 )
 _ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
 _DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
+_DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
+_DIGEST_FLAG: Final = re.compile(rf"""-Dzookeeper\.({_DIGEST_ALG})=\\?["']?([^\s"'\\;]+)""")
+_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
+"""Beside a zoo.cfg: what Debian's service and zkEnv.sh take the flags of Java from."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
 _OFF: Final = ("", "0", "false", "no")
@@ -57,9 +64,13 @@ class ZooCfg:
     """Keys because of which the admin address that the file names is not opened."""
 
     @classmethod
-    def of(cls, text: str) -> "ZooCfg":
-        """Read a file, and those that it names; raises OSError, ValueError when one is missing."""
-        given = _Given(dict(_properties(text)))
+    def of(cls, text: str, flags: str = "") -> "ZooCfg":
+        """Read a file, and those that it names; raises OSError, ValueError when one is missing.
+
+        `flags`: see `java_flags`. As in ZooKeeper, the last one counts, and the file overrides it.
+        """
+        flagged = dict(_DIGEST_FLAG.findall(flags))
+        given = _Given(flagged | dict(_properties(text)))
         if "dynamicConfigFile" in given.left:
             dynamic = read_text(located(given.take("dynamicConfigFile")))
             given.left |= dict(_properties(dynamic))
@@ -90,6 +101,19 @@ class ZooCfg:
 def is_zoo_cfg(text: str) -> bool:
     """Whether a text is a configuration of ZooKeeper, and not one of coord with a slip."""
     return bool(_IS_ONE.search(text)) and not _IS_OURS.search(text)
+
+
+def java_flags(folder: Path) -> str:
+    """Return the text in which a ZooKeeper configured in this folder finds the flags of Java.
+
+    The scripts are searched, not run.
+    """
+    texts = [os.environ.get(name, "") for name in ("SERVER_JVMFLAGS", "JVMFLAGS")]
+    for name in _SCRIPTS:
+        with suppress(OSError):
+            script = (folder / name).read_text(errors="replace")
+            texts.append(re.sub(r"(?m)(^|\s)#.*", "", script))
+    return "\n".join(texts)
 
 
 class _Given:
@@ -125,6 +149,9 @@ class _Given:
             "audit": self.take("audit.enable").lower() == "true",
             "ttl": self.take("extendedTypesEnabled").lower() == "true",
             "super_digest": self.take("DigestAuthenticationProvider.superDigest"),
+            "digest_algorithm": self.take(_DIGEST_ALG),
+            # No key of ZooKeeper's: the way back in after a forgotten password.
+            "super_users": self.take("super_users").split(),
         }
         replicas = [self._replica(number, text) for number, text in members["server"].items()]
         # Alone, it listens to no other replica: this address is only a name.

@@ -132,6 +132,28 @@ def test_where_operators_need_tls_nobody_is_answered_in_clear(read, caplog, key,
     assert f"no admin address is opened: {key.removeprefix('zookeeper.')} asks" in caplog.text
 
 
+FLAG = "-Dzookeeper.DigestAuthenticationProvider.digestAlg"
+
+
+@pytest.mark.parametrize(
+    ("line", "script", "algorithm"),
+    [
+        ("DigestAuthenticationProvider.digestAlg=sha3-256", ("java.env", ""), "SHA3-256"),
+        ("DigestAuthenticationProvider.digestAlg=SHA", ("java.env", f"A={FLAG}=MD5"), "SHA-1"),
+        ("", ("java.env", f'export JVMFLAGS="-Xmx1g {FLAG}=SHA256"  # {FLAG}=MD5'), "SHA-256"),
+        ("", ("zookeeper-env.sh", f"SERVER_JVMFLAGS='{FLAG}=SHA-512/256 -Xmx1g'"), "SHA-512/256"),
+        ("", ("environment", f'JAVA_OPTS="{FLAG}=\\"SHA3-512\\""'), "SHA3-512"),
+        ("", ("java.env", f"#JVMFLAGS={FLAG}=MD5"), "SHA-384"),
+    ],
+)
+def test_the_digest_algorithm_is_found_where_zookeeper_finds_it(
+    read, tmp_path, monkeypatch, *, line, script, algorithm
+):
+    monkeypatch.setenv("JVMFLAGS", f"{FLAG}=SHA-384")
+    (tmp_path / script[0]).write_text(script[1])
+    assert read(f"{CLASSIC}{line}\n").digest_algorithms == (algorithm,)
+
+
 def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
     members = tmp_path / "zoo.cfg.dynamic"
     members.write_text("server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2181\nversion=0\n")

@@ -1,12 +1,14 @@
 """`coord settings`, `coord leader move ID`, `coord quorum set`: what the ensemble has agreed on."""
 
 import json
+import sys
 from collections.abc import Iterator
 from typing import Final
 
 import click
 import trio
 
+from coord.cli.algorithm import algorithm_option
 from coord.cli.console import NOT_YET
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
@@ -17,22 +19,25 @@ from coord.cli.reconfiguration import (
     run_reconfig,
     tell_phases,
 )
-from coord.state.permissions import digest_id
-from coord.wire.requests import EnsembleTold
+from coord.state.passwords import Algorithms, digest_id
+from coord.wire.requests import AlterReply
 
 
 @click.command()
 @click.option("--ttl/--no-ttl", default=None, help="Whether znodes may have a time to live.")
 @click.option("--super-digest", metavar="TEXT", help='The super user, "super:HASH"; "": none.')
 @click.option("--super-password", is_flag=True, help="Ask for a new password of the super user.")
+@algorithm_option("What passwords are hashed with, as SHA3-256; several with commas.")
 @click.option("--json", "as_json", is_flag=True, help="Print the settings as JSON.")
 @change_options
-def settings(
-    ttl: bool | None,  # noqa: FBT001 - click passes options by name
+def settings(  # noqa: PLR0913 - one for each option
+    *,
+    ttl: bool | None,
     super_digest: str | None,
-    super_password: bool,  # noqa: FBT001
-    as_json: bool,  # noqa: FBT001
-    dry_run: bool,  # noqa: FBT001
+    super_password: bool,
+    digest_algorithm: Algorithms,
+    as_json: bool,
+    dry_run: bool,
     hosts: str,
 ) -> None:
     """Show the settings that all replicas share, or change some.
@@ -42,34 +47,52 @@ def settings(
     """
     if super_password and super_digest is not None:
         raise click.UsageError("--super-password and --super-digest exclude each other")
+    password = None
     if super_password:
         password = click.prompt("New password", hide_input=True, confirmation_prompt=True, err=True)
-        super_digest = digest_id(f"super:{password}".encode())
-    lines = []
-    if ttl is not None:
-        lines.append(f"ttl={str(ttl).lower()}")
-    if super_digest is not None:
-        lines.append(f"super_digest={super_digest}")
+    values = {
+        "digest_algorithm": ",".join(digest_algorithm) or None,
+        "ttl": None if ttl is None else str(ttl).lower(),
+        "super_digest": super_digest,
+    }
 
     async def work(reconfig: ReconfigClient) -> None:
-        wanted = "\n".join(lines)
-        told = (await reconfig.preview(wanted)).after if wanted else (await reconfig.look()).after
-        if wanted and not dry_run:
-            await reconfig.change(wanted)
-        if as_json:
-            print(
-                json.dumps({"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums})
-            )
-        else:
-            print("\n".join(_described(told)))
+        before = reply = await reconfig.look()
+        if password is not None:
+            algorithm = (digest_algorithm or before.digest_algorithms)[0]
+            values["super_digest"] = digest_id(f"super:{password}".encode(), algorithm)
+        if wanted := "\n".join(f"{k}={value}" for k, value in values.items() if value is not None):
+            reply = await reconfig.preview(wanted)
+            if not dry_run:
+                await reconfig.change(wanted)
+        _warn_of_dropped(before.digest_algorithms, reply.digest_algorithms)
+        print(_as_json(reply) if as_json else "\n".join(_described(reply)))
 
     run_reconfig(hosts, work)
 
 
-def _described(told: EnsembleTold) -> Iterator[str]:
+def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
+    if dropped := [name for name in before if name not in after]:
+        print(
+            f"coord: with this setting no password fits ACL entries hashed with"
+            f" {' or '.join(dropped)}. If there are any, keep them with --digest-algorithm"
+            f" {','.join((*after, *dropped))}",
+            file=sys.stderr,
+        )
+
+
+def _as_json(reply: AlterReply) -> str:
+    told = reply.after
+    shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
+    return json.dumps(shown | {"digest_algorithm": ",".join(reply.digest_algorithms)})
+
+
+def _described(reply: AlterReply) -> Iterator[str]:
+    told = reply.after
     yield f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}"
     yield f"super user: {'there is one' if told.has_super else 'none'}"
     yield f"quorums: {told.quorums}"
+    yield f"digest algorithm: {','.join(reply.digest_algorithms)}"
 
 
 TAKEN_OVER_WITHIN_S: Final = 10.0

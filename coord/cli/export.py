@@ -6,6 +6,8 @@ from typing import BinaryIO
 import click
 
 from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress
+from coord.state.genesis import NewerReleaseError, settings_of
+from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.tree import DataTree
 from coord.storage.backups import BackupError
 from coord.storage.environment import new_folder, whole_file
@@ -29,7 +31,7 @@ def export(file: BinaryIO, folder: Path) -> None:
     """
     ends: Ends = {
         BackupError: (REFUSED, lambda error: f"{file.name} is no whole backup: {error}"),
-        StorageError: (REFUSED, str),
+        (StorageError, NewerReleaseError): (REFUSED, str),
         OSError: (REFUSED, lambda error: f"{folder} cannot be written: {error.strerror}"),
     }
     with explained(ends), new_folder(folder / VERSION) as inner:
@@ -40,7 +42,22 @@ def export(file: BinaryIO, folder: Path) -> None:
             with whole_file(snapshot, is_large=True) as target, progress("snapshot") as done:
                 written = SnapshotFile(target)
                 count = written.write(store, done)
+            algorithms = settings_of(DataTree(store)).digest_algorithms
     print(f"{snapshot}: {count} znodes. Give each server of ZooKeeper a copy of {folder}")
+    if algorithms != DEFAULT_ALGORITHMS:
+        print(_digest_advice(algorithms))
     if written.longest > FRAME_BYTES_MAX:
         allowed = written.longest + FRAME_BYTES_MAX
         print(f"A znode has {written.longest} bytes: start them with -Djute.maxbuffer={allowed}")
+
+
+def _digest_advice(algorithms: Algorithms) -> str:
+    """Say how ZooKeeper learns what its snapshot cannot hold."""
+    hashed = f"Passwords are hashed with {' and '.join(algorithms)}"
+    line = "DigestAuthenticationProvider.digestAlg="
+    if len(algorithms) == 1:
+        return f"{hashed}: write {line}{algorithms[0]} into each zoo.cfg"
+    return (
+        f"{hashed}, and ZooKeeper takes one algorithm: write {line}NAME into each zoo.cfg. No"
+        " password fits ACL entries hashed with another one there"
+    )

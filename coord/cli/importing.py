@@ -5,8 +5,11 @@ from pathlib import Path
 
 import click
 
+from coord.cli.algorithm import algorithm_option
 from coord.cli.backup_file import STANDARD, described, opened, write
 from coord.cli.console import REFUSED, WRONG, Ends, explained, progress
+from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms, guessed, lockout
+from coord.state.permissions import hash_sizes
 from coord.storage.errors import StorageError
 from coord.zookeeper.backup import converted
 from coord.zookeeper.folder import (
@@ -26,7 +29,8 @@ _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 @click.argument("folder", type=_FOLDER)
 @click.argument("file")
 @click.option("--logs", type=_FOLDER, help="The dataLogDir, where the server has one.")
-def import_(folder: Path, file: str, logs: Path | None) -> None:
+@algorithm_option("The server's digestAlg, as SHA3-256; without it, the ACLs' hashes decide.")
+def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algorithms) -> None:
     """Make a backup FILE out of the dataDir FOLDER of a ZooKeeper server; - for a pipe.
 
     It holds the newest state that is there: all znodes with their data, Stats, ACLs, sequence
@@ -43,14 +47,32 @@ def import_(folder: Path, file: str, logs: Path | None) -> None:
     }
     with explained(ends):
         znodes = _read(folder, logs or folder)
+        algorithms = _algorithms(znodes, digest_algorithm)
         scratch = Path.cwd() if file == STANDARD else Path(file).absolute().parent
         with (
             opened(file) as target,
-            converted(znodes, scratch) as pieces,
+            converted(znodes, scratch, algorithms) as pieces,
             progress("backup") as advance,
         ):
             summary = write(target, pieces, advance)
     print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
+
+
+def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
+    """Return what passwords are to be hashed with, and say what is to be known of it."""
+    sizes = {size for znode in znodes.znodes.values() for size in hash_sizes(znode.acl)}
+    found = named or guessed(sizes) or DEFAULT_ALGORITHMS
+    if warning := lockout(sizes, found):
+        print(f"coord: {warning}", file=sys.stderr)
+    elif not named and found != DEFAULT_ALGORITHMS:
+        print(
+            f"coord: the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name"
+            " the algorithm. The restored ensemble accepts each of these, so every password works."
+            " To keep one, give ZooKeeper's DigestAuthenticationProvider.digestAlg with"
+            " --digest-algorithm, here or later to `coord settings`",
+            file=sys.stderr,
+        )
+    return found
 
 
 def _read(folder: Path, logs: Path) -> ZnodeTree:

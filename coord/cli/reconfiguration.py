@@ -83,7 +83,7 @@ class ReconfigClient:
             raise ReconfigError(why) from None
         except ReconfigError:
             # The reply may have been lost with its connection, and the change been asked for again.
-            if _shape((await self.look()).after) != _shape(previewed.after):
+            if _shape(await self.look()) != _shape(previewed):
                 raise
 
     async def _patiently(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
@@ -94,6 +94,8 @@ class ReconfigClient:
                 reply = await self._ask(wanted, is_trial=is_trial)
                 if not reply.refusal:
                     return reply
+                if reply.refusal.startswith("'digest_algorithm="):  # taken for a server's line
+                    raise ReconfigError(f"refused: {ONLY_SHA1}")
                 if not reply.is_busy:
                     is_kept = "quorums=" not in (wanted.joining or "")
                     misfits = is_kept and reply.refusal.startswith("quorums = ")
@@ -145,17 +147,24 @@ def _request(joining: str, leaving: str) -> ReconfigRequest:
     return ReconfigRequest(joining or None, leaving or None, None, -1)
 
 
-def _shape(told: EnsembleTold) -> object:
+def _shape(reply: AlterReply) -> object:
     """What a change decides, and not how the replicas are; a learner becomes a voter by itself."""
+    told = reply.after
     members = [(m.id, m.role == "observer", m.peer_address, m.client_address) for m in told.members]
-    return members, told.quorums, told.ttl, told.has_super
+    return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms
 
 
 NO_LEADER: Final = (
     f"no leader has answered for {PATIENCE_S:g} s: `coord status` says what is missing"
 )
 NOT_OVER: Final = f"another change is not over after {PATIENCE_S:g} s: look at its log"
-NOT_ALLOWED: Final = "only the super user may change the ensemble: COORD_AUTH=digest:super:PASSWORD"
+ONLY_SHA1: Final = "the leader runs a release that knows only SHA-1: upgrade every replica first"
+NOT_ALLOWED: Final = (
+    "only the super user may change the ensemble: COORD_AUTH=digest:super:PASSWORD. If the password"
+    ' is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart it, and'
+    ' run `coord settings --super-password` there: see "A forgotten super password" in'
+    " operations.md"
+)
 NOBODY_ALLOWED: Final = (
     "the ensemble has no super user, who alone may change it: write super_digest into the file of"
     " one replica, start that again, and ask it with COORD_AUTH=digest:super:PASSWORD"

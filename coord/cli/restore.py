@@ -99,7 +99,9 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     with explained(ends):
         found = load(config)
         refuse_beside(found)
-        founding = NewEnsemble(found.id, found.members, found.super_digest or None, found.ttl)
+        founding = NewEnsemble(
+            found.id, found.members, found.super_digest or None, found.ttl, found.digest_algorithms
+        )
         replay = Replay(Path(file), WantedState(zxid, at)) if Path(file).is_dir() else None
         if replay is not None:
             begun_with = replay.path
@@ -112,6 +114,7 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
                 founding,
                 lambda done, told: advance(done, told.records),
                 None if replay is None else replay.bring_forward,
+                lambda warning: print(f"coord: {warning}", file=sys.stderr),
             )
     print(f"restored into {found.data_dir}: {described(replay.summary if replay else summary)}")
     others = [str(member.id) for member in found.members if member.id != found.id]

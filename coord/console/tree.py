@@ -17,7 +17,14 @@ from coord.operations.slices import SLICE_NAMES
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
-from coord.state.permissions import AclList, authenticate, masked_acl, may_read, permits
+from coord.state.permissions import (
+    AclList,
+    authenticate,
+    digests_among,
+    masked_acl,
+    may_read,
+    permits,
+)
 from coord.state.record import NodeKind
 from coord.state.store import Store
 from coord.wire.errors import AuthFailed
@@ -49,9 +56,16 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
     identities: tuple[Id, ...] = ()
     if authorization:
         scheme, _, credential = authorization.partition(b" ")
-        super_digest = replica.machine.settings.super_digest or replica.settings.super_digest
+        settings = replica.machine.settings
         try:
-            identities = authenticate(scheme.decode("latin-1"), credential, (), super_digest)
+            identities = authenticate(
+                scheme.decode("latin-1"),
+                credential,
+                (),
+                settings.super_digest or replica.settings.super_digest,
+                *digests_among(replica.settings.super_users),
+                algorithms=settings.digest_algorithms,
+            )
         except AuthFailed:
             raise NotShownError(401, "Authorization is to be: digest user:password") from None
     demanded = replica.clients.demanded

@@ -7,7 +7,15 @@ from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.state import record as znode
 from coord.state.paths import ROOT
-from coord.state.permissions import SASL, authenticate, gathered, masked_acl, permits, user_name
+from coord.state.permissions import (
+    SASL,
+    authenticate,
+    digests_among,
+    gathered,
+    masked_acl,
+    permits,
+    user_name,
+)
 from coord.state.record import OPEN_ACL, STAT_SIZE
 from coord.wire.errors import AuthFailed, NoNode
 from coord.wire.numbers import Permission
@@ -40,8 +48,14 @@ def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Add identities to the caller. AuthFailed: the connection is closed behind the reply."""
     request = decoded(AuthRequest, frame)
-    super_digest = view.settings.super_digest or view.local_super
-    caller.identities = authenticate(request.scheme, request.auth, caller.identities, super_digest)
+    caller.identities = authenticate(
+        request.scheme,
+        request.auth,
+        caller.identities,
+        view.settings.super_digest or view.local_super,
+        *digests_among(view.super_users),
+        algorithms=view.settings.digest_algorithms,
+    )
     return b""
 
 
@@ -60,7 +74,9 @@ def sasl(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     return jute.encode(SaslReply(answer))
 
 
-def who_am_i(_view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes:
+def who_am_i(view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes:
     """Answer with the identities of the connection, without their secrets."""
     infos = [ClientInfo(each.scheme, user_name(each)) for each in caller.identities]
+    if len(view.settings.digest_algorithms) > 1:  # then one password gives several identities
+        infos = list(dict.fromkeys(infos))
     return jute.encode(WhoAmIReply(tuple(infos)))

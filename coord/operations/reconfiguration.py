@@ -7,6 +7,7 @@ Beside servers, lines are understood that ZooKeeper does not know:
     server.N.disk=new           the disk that server N has now takes the place of the one it lost
     ttl=true                    whether znodes may have a time to live
     super_digest=user:hash      the super user; empty: none
+    digest_algorithm=SHA3-256   what passwords are hashed with; several with commas between them
 
 Who joins as a participant is a learner first, and votes when it has caught up: see
 `coord.replica.changes`. One that follows already, and has caught up, votes at once.
@@ -23,7 +24,8 @@ import attrs
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.quorums import QuorumError, parse
-from coord.state.genesis import FOURTH_RULES, Settings
+from coord.state.genesis import EIGHTH_RULES, FOURTH_RULES, Settings
+from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
 
@@ -31,11 +33,10 @@ ID_MAX: Final = 255
 MEMBERS_MAX: Final = 100
 """More than anybody has; a text could name a few thousand."""
 _KEYS: Final = re.compile(
-    r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=)"
+    r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=|digest_algorithm=)"
 )
 _SERVER: Final = re.compile(r"server\.(\d{1,3})\s*=\s*(\S+)")
 _DISK: Final = re.compile(r"server\.(\d{1,3})\.disk\s*=\s*new")
-DIGEST: Final = re.compile(r"[^:]+:[A-Za-z0-9+/]{27}=")
 _ROLES: Final = {
     "": MemberRole.VOTER,
     "participant": MemberRole.VOTER,
@@ -85,7 +86,7 @@ def _with_line(
     key, value = key.strip(), value.strip()
     if key == "quorums":
         return attrs.evolve(draft, quorums=value)
-    if key in ("ttl", "super_digest"):
+    if key in ("ttl", "super_digest", "digest_algorithm"):
         return attrs.evolve(draft, settings=_settings(draft.settings, key, value))
     if not line or key == "version":
         return draft
@@ -161,9 +162,22 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
         if value not in ("true", "false"):
             raise WrongChangeError(f"ttl = {value[:20]!r} is neither true nor false")
         return jute.encode(attrs.evolve(settings, ttl_nodes=value == "true"))
-    if value and not DIGEST.fullmatch(value):
-        raise WrongChangeError("super_digest is no user:hash with the base64 of a SHA-1")
-    return jute.encode(attrs.evolve(settings, super_digest=value or None))
+    if key == "digest_algorithm":
+        try:
+            algorithms = algorithms_in(value)
+        except ValueError as error:
+            raise WrongChangeError(f"digest_algorithm: {error}") from None
+        changed = settings.with_digest_algorithms(algorithms)
+    elif value and not hash_size(value):
+        raise WrongChangeError("super_digest is no user:hash with the base64 of a hash, as SHA-1")
+    else:
+        algorithms = guessed([hash_size(value)]) or DEFAULT_ALGORITHMS
+        changed = attrs.evolve(settings, super_digest=value or None)
+    if algorithms != DEFAULT_ALGORITHMS and settings.format_level < EIGHTH_RULES:
+        raise WrongChangeError(
+            f"{key}: older releases know only SHA-1; upgrade every replica first"
+        )
+    return jute.encode(changed)
 
 
 def usual_election_port(peer_port: int) -> int:
@@ -176,13 +190,9 @@ def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> by
     """Return the replicated settings with a server's election port, if it is not the usual one."""
     settings = jute.decode_all(Settings, encoded)
     peer_port = int(member.peer_address.rpartition(":")[2])
-    ports = settings.election_port_of
-    ports.pop(member.id, None)
     is_told = port not in (peer_port, usual_election_port(peer_port)) and 0 < port < 1 << 16
-    if is_told and settings.format_level >= FOURTH_RULES:
-        ports[member.id] = port
-    words = " ".join(f"{replica}:{ports[replica]}" for replica in sorted(ports))
-    return jute.encode(attrs.evolve(settings, election_ports=words.encode()))
+    is_kept = is_told and settings.format_level >= FOURTH_RULES
+    return jute.encode(settings.with_election_port(member.id, port if is_kept else None))
 
 
 def _shared_place(configuration: Configuration, *, for_clients: bool = False) -> str:

@@ -185,8 +185,9 @@ class Changes:
         except _RefusedError as refused:
             refusal, is_busy = str(refused), refused.error is ReconfigInProgress
             after = before
+        algorithm = ",".join(jute.decode_all(Settings, after.settings).digest_algorithms).encode()
         told = AlterReply(
-            refusal, is_busy, self._node.disk[0], self._told(before), self._told(after)
+            refusal, is_busy, self._node.disk[0], self._told(before), self._told(after), algorithm
         )
         return ChangeReply(request.token, index, 0, jute.encode(told))
 

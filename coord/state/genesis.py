@@ -6,6 +6,7 @@ import attrs
 
 from coord import jute
 from coord.jute import Bool, Bytes, Int, Rest, Text
+from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.paths import ROOT
 from coord.state.permissions import READ_ACL
 from coord.state.record import (
@@ -37,6 +38,7 @@ FORMAT_LEVEL: Final = 8
 7. Nothing new in the log. But nobody goes back to an older release from here on, so replicas may
    store what such a one would not see: see `coord.storage.write_ahead`.
 8. Rules that the second release does not know.
+   The settings name what passwords are hashed with: see `coord.state.passwords`.
 
 Replicas compare their states, so an ensemble changes its rules in one entry of the log, once all
 its members know the new ones: see `coord.replica.changes`.
@@ -52,6 +54,7 @@ WRITTEN_AHEAD: Final = 7
 """That since which replicas write their logs ahead."""
 EIGHTH_RULES: Final = 8
 """The format level of the rules that came after the second release."""
+_DIGEST: Final = "digest"
 
 
 class NewerReleaseError(ValueError):
@@ -72,15 +75,42 @@ class Settings:
     """"user:hash" of the super user, as `digest` identities are; null when there is none."""
     ttl_nodes: Bool
     """Whether createTTL is allowed; -6 (Unimplemented) otherwise, as ZooKeeper by default."""
-    election_ports: Rest = b""
-    """"replica:port ..." where `reconfig` named another one than usual. Nobody listens there:
-    /zookeeper/config tells it to who compares that with what was asked for."""
+    additions: Rest = b""
+    """Words "key:value" for the settings of later levels. A default has no word, so the bytes stay
+    those that older releases store."""
 
     @property
     def election_port_of(self) -> dict[int, int]:
-        """The same, by replica."""
-        pairs = (word.partition(b":") for word in self.election_ports.split())
-        return {int(replica): int(port) for replica, _, port in pairs}
+        """By replica, where `reconfig` named another port than usual.
+
+        Nobody listens there: /zookeeper/config tells it to who compares that with what was asked
+        for.
+        """
+        return {int(key): int(port) for key, port in self._added.items() if key.isdecimal()}
+
+    @property
+    def digest_algorithms(self) -> Algorithms:
+        """What passwords are hashed with."""
+        named = self._added.get(_DIGEST)
+        return tuple(named.split(",")) if named else DEFAULT_ALGORITHMS
+
+    def with_election_port(self, replica: int, port: int | None) -> "Settings":
+        """Return the settings with a replica's election port; None: the usual one."""
+        return self._with(str(replica), str(port or ""))
+
+    def with_digest_algorithms(self, algorithms: Algorithms) -> "Settings":
+        """Return the settings with other algorithms, from `EIGHTH_RULES` on; none: the default."""
+        return self._with(_DIGEST, "" if algorithms == DEFAULT_ALGORITHMS else ",".join(algorithms))
+
+    @property
+    def _added(self) -> dict[str, str]:
+        pairs = (word.partition(":") for word in self.additions.decode().split())
+        return {key: value for key, _, value in pairs}
+
+    def _with(self, key: str, value: str) -> "Settings":
+        added = self._added | {key: value}
+        keys = sorted(filter(added.get, added), key=lambda each: (len(each), each))  # 9 before 10
+        return attrs.evolve(self, additions=" ".join(f"{k}:{added[k]}" for k in keys).encode())
 
 
 SETTINGS_KEY: Final = b"settings"

@@ -6,15 +6,22 @@ computed once for each ACL, set of identities and permission.
 
 import ipaddress
 import re
-from base64 import b64encode
+from collections.abc import Iterable
 from functools import lru_cache
-from hashlib import sha1
 from typing import Final
 
 import attrs
 
 from coord import jute
 from coord.jute import Vector
+from coord.state.passwords import (
+    ALGORITHMS,
+    DEFAULT_ALGORITHMS,
+    Algorithms,
+    algorithms_of,
+    digest_id,
+    hash_size,
+)
 from coord.state.record import OPEN_ACL
 from coord.wire.errors import AuthFailed, InvalidAcl, MarshallingError
 from coord.wire.numbers import Permission
@@ -213,30 +220,38 @@ def _is_within(host: str, text: str) -> bool:
 # Authentication.
 
 
-def digest_id(credential: bytes) -> str:
-    """Return the id of a "user:password": user, and a hash over both."""
-    user = credential.partition(b":")[0].decode(errors="replace")
-    return f"{user}:{b64encode(sha1(credential, usedforsecurity=False).digest()).decode()}"
+@lru_cache(_CACHED)
+def hash_sizes(acl: bytes) -> frozenset[int]:
+    """Return the sizes in bytes of the password hashes in an ACL."""
+    ids = (each.id for each in jute.decode_all(AclList, acl).acls or ())
+    return frozenset(hash_size(who.id or "") for who in ids if who.scheme == "digest") - {0}
 
 
 def authenticate(
     scheme: str | None,
     credential: bytes | None,
     identities: tuple[Id, ...],
-    super_digest: str | None,
+    *super_digests: str | None,
+    algorithms: Algorithms = DEFAULT_ALGORITHMS,
 ) -> tuple[Id, ...]:
     """Return the identities of a connection after it showed a credential; raises AuthFailed.
 
-    `super_digest`: the id of the super user; None: there is none.
+    `super_digests`: the ids of super users. They may be hashed with any algorithm, so that a change
+    of `algorithms` never locks out who could undo it.
     """
     if scheme == "ip" or (scheme == "x509" and any(each.scheme == scheme for each in identities)):
         return identities  # address and certificate are known; ZooKeeper agrees and does nothing
     if scheme != "digest" or credential is None:
         shown = (scheme or "")[:SCHEME_SHOWN_MAX]
         raise AuthFailed(f"it says who it is by {shown!r}, and not by 'digest' and a password")
-    known = digest_id(credential)
-    is_super = known == super_digest
-    return gathered(identities, *([SUPER] if is_super else []), Id("digest", known))
+    known = [Id("digest", digest_id(credential, each)) for each in algorithms if each in ALGORITHMS]
+    is_super = any(algorithms_of(credential, each) for each in super_digests if each)
+    return gathered(identities, *([SUPER] if is_super else []), *known)
+
+
+def digests_among(users: Iterable[Id]) -> list[str | None]:
+    """Return the ids of the users that are known by a password."""
+    return [who.id for who in users if who.scheme == "digest"]
 
 
 def gathered(identities: tuple[Id, ...], *shown: Id) -> tuple[Id, ...]:

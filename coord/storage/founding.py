@@ -33,6 +33,9 @@ from coord.consensus.epochs import epoch_above
 from coord.consensus.log import EntryKind, HardState, make_entry, position_after
 from coord.operations.refounding import refound
 from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.state.passwords import Algorithms, lockout
+from coord.state.permissions import hash_sizes
+from coord.state.record import acl_of
 from coord.storage.backups import BackupSummary, read
 from coord.storage.catch_up import AppliedState, bring_up_to_date, finish_flush, flush_all
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder
@@ -41,6 +44,7 @@ from coord.storage.folder import IDENTITY, Disks, lost_disks
 from coord.storage.offline import let_go, open_stopped
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
+from coord.storage.tree_file import TAG_AT, record_behind_name
 
 KEPT: Final = "before-rescue"
 """Of the subfolder that a rescue leaves; the number of the old ensemble follows."""
@@ -58,6 +62,8 @@ class NewEnsemble:
     """Of the super user; None for that of the state."""
     ttl: bool = False
     """Whether znodes may have a time to live, also where the state does not say so."""
+    digest_algorithms: Algorithms = ()
+    """What passwords are hashed with; none: what the state names."""
 
 
 def restore(
@@ -66,10 +72,12 @@ def restore(
     founding: NewEnsemble,
     progress: Callable[[int, BackupSummary], None],
     later: Callable[[TreeStore], None] | None = None,
+    warn: Callable[[str], None] = lambda _sentence: None,
 ) -> BackupSummary:
     """Found an ensemble with the state in a backup, in an empty data folder.
 
     `progress` is told how many records are read. `later` may bring the state forward, and flush it.
+    `warn` is told of passwords that may fit their ACLs no longer.
     Raises StorageError; then the folder is as empty as before.
     """
     replica = founding.replica
@@ -81,9 +89,11 @@ def restore(
                 " A backup is restored into an empty one."
             )
         name, target = storage.begin_import()
+        sizes: set[int] = set()
         try:
             for reading, nodes, rows in read(file):
                 target.put(nodes, rows)
+                sizes.update(*(hash_sizes(_acl_in(key, stored)) for key, stored in nodes))
                 progress(reading.records, reading.summary)
             target.finish(reading.checkpoint)
             if later is not None:
@@ -92,10 +102,27 @@ def restore(
             target.abort()
             storage.discard(name)
             raise
-        _found(storage, name, founding)
+        stored = _found(storage, name, founding).digest_algorithms
+        if warning := _lost_passwords(sizes, stored, founding.digest_algorithms or stored):
+            warn(warning)
         return reading.summary
     finally:
         let_go(storage)
+
+
+def _acl_in(key: bytes, stored: bytes) -> bytes:
+    return acl_of(record_behind_name(stored) if key[TAG_AT] else stored)
+
+
+def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> str:
+    """Say which ACLs of a backup no password may fit; "" if there are none."""
+    if not sizes or set(used) <= set(stored) or set(stored) <= set(used):
+        return lockout(sizes, used)
+    return (
+        f"the backup's passwords are hashed with {' or '.join(stored)}, but the configuration names"
+        f" {' and '.join(used)}: they may fit no ACL. To accept both, run `coord settings"
+        f" --digest-algorithm {','.join(dict.fromkeys((*used, *stored)))}`"
+    )
 
 
 def _bring_forward(path: Path, later: Callable[[TreeStore], None]) -> None:
@@ -216,21 +243,24 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
     return bool(others) and others != voters and others <= lost
 
 
-def _found(storage: Storage, name: str, founding: NewEnsemble) -> None:
-    """Let the log begin with a tree that is there, as the state of a new ensemble."""
+def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
+    """Let the log begin with a tree that is there, as the state of a new ensemble.
+
+    Returns the settings that the tree had.
+    """
     log, replica = storage.log, storage.folder.replica_id
     tree = TreeStore.open(storage.folder.tree_path(name))
     try:
         bring_up_to_date(tree, log, log.last_index)
         old = Configuration.decode(tree.configuration)
-        settings = jute.decode_all(Settings, old.settings)
+        settings = before = jute.decode_all(Settings, old.settings)
         settings = attrs.evolve(
             settings,
             format_level=FORMAT_LEVEL,
             password_key=secrets.token_bytes(32),
             super_digest=founding.super_digest or settings.super_digest,
             ttl_nodes=founding.ttl or settings.ttl_nodes,
-        )
+        ).with_digest_algorithms(founding.digest_algorithms or settings.digest_algorithms)
         epoch = epoch_above(max(log.hard.promised, tree.point.epoch), replica)
         time_ms = time.time_ns() // 1_000_000
         configuration = Configuration(
@@ -248,6 +278,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> None:
         tree.close()
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
     log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])
+    return before
 
 
 def _placed(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:

@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from coord.jute import Bool, Buffer, Bytes, Int, Items, Long, Name, Text, Vector
+from coord.jute import Bool, Buffer, Bytes, Int, Items, Long, Name, Rest, Text, Vector
 from coord.wire.records import Acl, ClientInfo, StatRecord
 
 # Creating and deleting.
@@ -502,6 +502,13 @@ class AlterReply:
     """What was."""
     after: EnsembleTold
     """What is, or would be; what was, when it was refused."""
+    digest_algorithm: Rest = b""
+    """What passwords are hashed with in `after`, with commas; an older leader says nothing."""
+
+    @property
+    def digest_algorithms(self) -> tuple[str, ...]:
+        """The same, one by one."""
+        return tuple((self.digest_algorithm.decode() or "SHA-1").split(","))
 
 
 @attrs.frozen

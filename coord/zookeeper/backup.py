@@ -11,6 +11,7 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogPosition
 from coord.state import genesis
 from coord.state.genesis import CONFIG_PATH, FORMAT_LEVEL, Settings
+from coord.state.passwords import Algorithms
 from coord.state.record import HEAD, STAT, NodeKind, sealed
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
@@ -25,15 +26,16 @@ FLUSHED_BYTES: Final = 64 << 20
 
 
 @contextmanager
-def converted(znodes: ZnodeTree, scratch: Path) -> Iterator[Backup]:
+def converted(znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()) -> Iterator[Backup]:
     """Make a backup of ZooKeeper's state; raises StorageError.
 
     scratch: a folder in which as much room is needed as the state takes; all of it is removed.
+    algorithms: what the passwords in its ACLs are hashed with.
     """
     with scratch_folder(".import-", scratch) as folder:
         store = TreeStore.create(folder / "tree")
         try:
-            _put_all(store, znodes)
+            _put_all(store, znodes, algorithms)
             backup = Backup.begin(store, znodes.time_ms)
             assert backup is not None, "all was flushed"
             yield backup
@@ -42,10 +44,11 @@ def converted(znodes: ZnodeTree, scratch: Path) -> Iterator[Backup]:
             store.close()
 
 
-def _put_all(store: TreeStore, znodes: ZnodeTree) -> None:
+def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> None:
     """Put ZooKeeper's state into an empty tree, as the first entry of a log."""
     fades = any(ttl_of(znode.owner) for znode in znodes.znodes.values())
     settings = Settings(FORMAT_LEVEL, b"", token_bytes(16), super_digest=None, ttl_nodes=fades)
+    settings = settings.with_digest_algorithms(algorithms)
     configuration = Configuration(0, jute.encode(settings), "majority", ()).encode()
     tree, point = DataTree(store), LogPosition(1, 0, 0)
     tree.zxid, tree.time_ms = max(znodes.zxid, znodes.newest_zxid), znodes.time_ms

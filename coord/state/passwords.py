@@ -1,0 +1,104 @@
+"""How passwords of the scheme `digest` are hashed: the algorithms, by Java's names for them.
+
+An ACL holds "user:hash" and does not name the algorithm. The length of the hash narrows it down,
+but SHA-256 and SHA3-256 have the same. So an ensemble may have several algorithms: a password then
+gives a client one identity for each of them.
+
+Source: server/auth/DigestAuthenticationProvider.java (digestAlg).
+"""
+
+import hashlib
+import re
+from base64 import b64encode
+from collections.abc import Collection, Iterable
+from typing import Final
+
+Algorithms = tuple[str, ...]
+
+SHA1: Final = "SHA-1"
+DEFAULT_ALGORITHMS: Final = (SHA1,)
+_HASHLIB_NAMES: Final = {
+    SHA1: "sha1",
+    "SHA3-256": "sha3_256",
+    "SHA-256": "sha256",
+    "SHA-512/256": "sha512_256",
+    "SHA3-224": "sha3_224",
+    "SHA-224": "sha224",
+    "SHA-512/224": "sha512_224",
+    "SHA3-384": "sha3_384",
+    "SHA-384": "sha384",
+    "SHA3-512": "sha3_512",
+    "SHA-512": "sha512",
+    "MD5": "md5",
+    "RIPEMD160": "ripemd160",
+    "SM3": "sm3",
+}
+_NOT_IN_JAVA: Final = ("RIPEMD160", "SM3")
+"""ZooKeeper has them only with Bouncy Castle installed, so they are never guessed."""
+_is_base64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}").fullmatch
+
+
+def _size(name: str) -> int:
+    """Return how many bytes a hash has; 0 if this host's OpenSSL lacks the algorithm."""
+    try:
+        return hashlib.new(name, usedforsecurity=False).digest_size
+    except ValueError:
+        return 0
+
+
+_SIZES: Final = {java: size for java, name in _HASHLIB_NAMES.items() if (size := _size(name))}
+ALGORITHMS: Final = tuple(_SIZES)
+"""Those that this host can compute."""
+
+
+def algorithms_in(text: str) -> Algorithms:
+    """Read names with commas between them, in any of Java's spellings; raises ValueError."""
+    known = {"SHA": SHA1} | {_plain(name): name for name in ALGORITHMS}
+    try:
+        return tuple(dict.fromkeys(known[_plain(word)] for word in text.split(",")))
+    except KeyError:
+        raise ValueError(f"{text[:60]!r} is none of {', '.join(ALGORITHMS)}") from None
+
+
+def _plain(name: str) -> str:
+    return re.sub(r"[-_/]", "", name.strip().upper())
+
+
+def digest_id(credential: bytes, algorithm: str = SHA1) -> str:
+    """Return the id of a "user:password": user, and a hash over both."""
+    user = credential.partition(b":")[0].decode(errors="replace")
+    hashed = hashlib.new(_HASHLIB_NAMES[algorithm], credential, usedforsecurity=False)
+    return f"{user}:{b64encode(hashed.digest()).decode()}"
+
+
+def hash_size(digest: str) -> int:
+    """Return how many bytes the hash in "user:hash" has; 0 if no algorithm makes such a hash."""
+    user, _, text = digest.partition(":")
+    size = len(text.rstrip("=")) * 3 // 4
+    return (
+        size if user and _is_base64(text) and not len(text) % 4 and size in _SIZES.values() else 0
+    )
+
+
+def algorithms_of(credential: bytes, digest: str) -> Algorithms:
+    """Return the algorithm that makes this id of a credential; none for another password."""
+    size = hash_size(digest)
+    fitting = (name for name in ALGORITHMS if _SIZES[name] == size)
+    return tuple(name for name in fitting if digest_id(credential, name) == digest)
+
+
+def guessed(sizes: Collection[int]) -> Algorithms:
+    """Return every algorithm of Java's that makes hashes of one of these sizes."""
+    return tuple(name for name in ALGORITHMS if _SIZES[name] in sizes and name not in _NOT_IN_JAVA)
+
+
+def lockout(sizes: Iterable[int], algorithms: Algorithms) -> str:
+    """Say which hashes of these sizes no password fits, and the remedy; "" if there are none."""
+    lacking = guessed(set(sizes) - {_SIZES.get(name) for name in algorithms})
+    if not lacking:
+        return ""
+    return (
+        f"some ACLs hold hashes of {' or '.join(lacking)}, but passwords are hashed with"
+        f" {' and '.join(algorithms)}: no password fits those entries. To accept them, run"
+        f" `coord settings --digest-algorithm {','.join((*algorithms, *lacking))}`"
+    )
