@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -21,12 +22,15 @@ from coord.cli.console import (
     progress,
 )
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
-from coord.client import ClientConfig, NoAuth, Unimplemented, ZooKeeperError, connect
+from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError, connect
 from coord.client.config import is_service
 from coord.client.parallel import for_each
+from coord.migration.bypass import Census, take_census
 from coord.migration.copy import Copy
+from coord.migration.hashing import hash_alike, probed_algorithms
 from coord.migration.relay import ClientRelay, RemoteRelay
-from coord.migration.switch import NotYet, Switch
+from coord.migration.switch import Bypassed, NotYet, Switch
+from coord.state.passwords import Algorithms
 from coord.tasks import sockets
 from coord.tasks.resources import take_descriptors
 from coord.wire.address import Address
@@ -202,15 +206,19 @@ class Migration:
                         f"the new ensemble is not empty: it has {found}. If a run that never"
                         f" switched has left it, delete it: coord shell -- deleteall {found}"
                     )
+                probed = await probed_algorithms(self._source)
                 await copy.look()
                 if hidden := copy.hidden():
                     raise NoAuth(f"{hidden[0]} is not shown in full at the old one")
+                await _hash_alike(target, probed, copy)
                 self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
                 _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
                 switch = Switch(source, target, copy, door, _say)
                 while not self.is_over:
                     await self._follow_until_asked(copy)
-                    await self._switch(switch)
+                    if probed is None:  # new ACLs may have come
+                        await _hash_alike(target, probed, copy)
+                    await self._switch(switch, partial(self._bypassers, source, door))
 
     async def _follow_until_asked(self, copy: Copy) -> None:
         async def wait() -> None:
@@ -221,16 +229,31 @@ class Migration:
         with suppress(SwitchAsked):
             await for_each(lambda task: task(), (copy.follow, wait))
 
-    async def _switch(self, switch: Switch) -> None:
+    async def _switch(self, switch: Switch, bypassers: Callable[[], Awaitable[Census]]) -> None:
         try:
             took_s = await switch.carry_out()
         except NotYet as reason:
-            _say(f"not switched: {reason}")
+            lines = [f"not switched: {reason}"]
+            if isinstance(reason, Bypassed):
+                lines += (await bypassers()).described(reason.owner)
+            _say("; ".join(lines))
             return
         self.is_over = True
         moved = len(self._relay.moved)
         _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
+        if (left := await bypassers()).connections:  # they read, or write too seldom to be noticed
+            _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
+
+    async def _bypassers(self, source: Client, door: RemoteRelay) -> Census:
+        """Return the clients of the old ensemble that do not come through here."""
+        census = await take_census(self._source.hosts.addresses)
+        return census.without({source.session.id, *await door.own_sessions()})
+
+
+async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> None:
+    if change := await hash_alike(target, probed, copy.hash_sizes()):
+        _say(change)
 
 
 class EndAsked(Exception):  # noqa: N818 - says what happened

@@ -20,6 +20,7 @@ from coord.client.connection import Pending
 from coord.client.feed import Feed
 from coord.client.znodes import Stat, Znode, parent_of
 from coord.jute import EncodeError
+from coord.state.passwords import hash_size
 from coord.wire.errors import BadArguments, NoNode, error_for
 from coord.wire.numbers import EventType, OpCode
 from coord.wire.records import Acl, StatRecord
@@ -74,6 +75,8 @@ class Copy:
         self._is_busy = True
         self.zxid = 0
         """All that the source did up to this operation is there."""
+        self.last_changed: list[str] = []
+        """The znodes that were carried over last; whoever wants to see the next ones clears it."""
 
     @property
     def znodes(self) -> Mapping[str, Znode]:
@@ -155,6 +158,11 @@ class Copy:
         found = {znode.stat.ephemeral_owner: path for path, znode in self.znodes.items()}
         return {owner: path for owner, path in found.items() if owner}
 
+    def hash_sizes(self) -> set[int]:
+        """Return the sizes in bytes of the password hashes in the ACLs."""
+        ids = {entry.id for kept in self._kept.values() for entry in kept.acl}
+        return {hash_size(who.id or "") for who in ids if who.scheme == "digest"} - {0}
+
     async def adopt(self, sessions: Mapping[int, int]) -> int:
         """Bring the ephemeral znodes, each to the session that its owner has in the target."""
         there = {
@@ -202,6 +210,7 @@ class Copy:
         self._is_busy = True
         zxid, paths = self._feed.mirror.zxid, sorted(self._changed)
         self._changed.clear()  # replies go on to tell of more meanwhile
+        self.last_changed = paths or self.last_changed
         there, gone = {}, []
         for path in paths:
             self._unsent.pop(path, None)

@@ -121,6 +121,11 @@ class ClientRelay:
         """How many clients are connected."""
         return len(self._cuts)
 
+    async def own_sessions(self) -> set[int]:
+        """Return the sessions that are connected here, or were when the door was shut."""
+        await trio.lowlevel.checkpoint()
+        return {*self.sessions, *dict(filter(None, self._cuts.values()))}
+
     async def shut(self) -> None:
         """Cut all connections, and let nobody through; nothing passes any more when it returns."""
         self._opened = trio.Event()
@@ -309,6 +314,10 @@ class RemoteRelay:
         """Return the znodes whose ACLs were changed through there since the last call."""
         changed, self._relay.changed_acls = self._relay.changed_acls, set()
         return changed
+
+    async def own_sessions(self) -> set[int]:
+        """Return the sessions that came through there: see `ClientRelay.own_sessions`."""
+        return await self._ask(self._relay.own_sessions)
 
     async def shut(self) -> None:
         """Let nobody through: see `ClientRelay.shut`."""

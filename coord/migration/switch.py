@@ -31,12 +31,22 @@ QUIET_S: Final = 0.2
 """For so long nothing may happen at the old ensemble once the door is shut."""
 LOOKS: Final = 5
 """So often it is looked whether that is so: sessions that were closing may still end."""
+PATHS_NAMED: Final = 5
 SHUT_S_MAX: Final = 30.0
 """For so long nobody waits, nor for half the session timeout of anyone who holds something."""
 
 
 class NotYet(Exception):  # noqa: N818 - says what it is
     """The new ensemble cannot take over; one sentence says why. All is as it was."""
+
+
+class Bypassed(NotYet):
+    """Somebody works with the old ensemble past the door."""
+
+    def __init__(self, sentence: str, owner: int = 0) -> None:
+        super().__init__(sentence)
+        self.owner = owner
+        """The session that holds something there; 0 if it is about writes."""
 
 
 class WaitOver(Exception):  # noqa: N818 - says what it is
@@ -129,22 +139,28 @@ class Switch:
     async def _wait_until_quiet(self) -> None:
         copy = self._copy
         await copy.catch_up(self._door.take_changed_acls())
+        changed: set[str] = set()
         for _ in range(LOOKS):
+            copy.last_changed = []
             before = copy.source_zxid
             await trio.sleep(QUIET_S)
             await copy.catch_up()
             if copy.source_zxid == before and not copy.behind:
                 return
-        raise NotYet("somebody still writes to the old ensemble past this address")
+            changed.update(copy.last_changed)
+        raise Bypassed(
+            f"somebody still writes to the old ensemble past this address: {_written(changed)}"
+        )
 
     async def _move_sessions(self) -> None:
         """Give each owner of ephemeral znodes a session in the new ensemble, and them to it."""
         owners, known = self._copy.owners(), self._door.sessions
         for owner, path in owners.items():
             if owner not in known:
-                raise NotYet(
+                raise Bypassed(
                     f"the session 0x{owner:x} owns {path}, and has not come through this address,"
-                    " or is not connected here now"
+                    " or is not connected here now",
+                    owner,
                 )
         moved: dict[int, int] = {}
 
@@ -163,3 +179,11 @@ class Switch:
                 with suppress(NodeExists):
                     await self._target.create(child, (await self._source.get(child)).data)
                 paths.append(child)
+
+
+def _written(paths: set[str]) -> str:
+    """Name what was written while the door was shut."""
+    if not paths:
+        return "no znode's data changed, so it opens sessions, sets ACLs, or its writes fail"
+    more = f" and {len(paths) - PATHS_NAMED} more" if len(paths) > PATHS_NAMED else ""
+    return f"it changed {', '.join(sorted(paths)[:PATHS_NAMED])}{more}"

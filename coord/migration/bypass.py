@@ -1,0 +1,100 @@
+"""Who is connected to the old ensemble past the relay, as its servers answer the word `cons`."""
+
+import re
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Final
+
+import attrs
+import trio
+
+from coord.client.parallel import for_each
+from coord.client.servers import open_any
+from coord.migration.relay import Place
+
+ANSWERED_S: Final = 3.0
+NAMED_MAX: Final = 10
+_CONNECTION: Final = re.compile(
+    r"^ \S*/([\w.:%\[\]-]+)\[\d+\]\(.*\bsid=0x([0-9a-f]+),lop=(\w+)", re.MULTILINE
+)
+_WRITES: Final = ("CREA", "DELE", "SETD", "SETA", "MULT", "RECO")
+"""ZooKeeper's names for a connection's last operation."""
+
+
+@attrs.frozen
+class OldConnection:
+    """A client's connection to a server of the old ensemble."""
+
+    address: str
+    session: int
+    has_written: bool
+    """Whether its last request was a write."""
+
+
+@attrs.frozen
+class Census:
+    """The clients of the old ensemble."""
+
+    connections: tuple[OldConnection, ...]
+    silent: tuple[str, ...]
+    """The servers that do not list their clients."""
+
+    def without(self, sessions: Collection[int]) -> "Census":
+        """Leave out these sessions."""
+        others = tuple(each for each in self.connections if each.session not in sessions)
+        return attrs.evolve(self, connections=others)
+
+    def described(self, owner: int = 0) -> list[str]:
+        """Name the clients in a few phrases. `owner`: a session that is of most interest."""
+        groups: dict[str, list[OldConnection]] = {"owner": [], "writing": [], "connected": []}
+        for each in self.connections:
+            doing = "writing" if each.has_written else "connected"
+            groups["owner" if each.session == owner else doing].append(each)
+        lines = [
+            f"{what} past this address: {_listed(group)}" for what, group in groups.items() if group
+        ]
+        if self.silent:
+            lines.append(
+                f"no list of clients from {', '.join(self.silent)}: to see their addresses, add"
+                " cons to 4lw.commands.whitelist there"
+            )
+        return lines
+
+
+def _listed(connections: Sequence[OldConnection]) -> str:
+    named = [f"{each.address} (session 0x{each.session:x})" for each in connections[:NAMED_MAX]]
+    more = len(connections) - len(named)
+    return ", ".join(named) + (f" and {more} more" if more else "")
+
+
+def connections_in(answer: str) -> list[OldConnection]:
+    """Read an answer to `cons`; connections without a session are left out."""
+    return [
+        OldConnection(address, int(session, 16), operation.upper().startswith(_WRITES))
+        for address, session, operation in _CONNECTION.findall(answer)
+    ]
+
+
+async def take_census(servers: Sequence[Place]) -> Census:
+    """Ask all servers at once."""
+    found: dict[int, OldConnection] = {}
+    silent: list[str] = []
+
+    async def ask(server: Place) -> None:
+        answer = await _cons(server)
+        found.update((each.session, each) for each in connections_in(answer))
+        if not answer.startswith((" ", "\n")):  # nothing, or the sentence of a refusal
+            silent.append(f"{server[0]}:{server[1]}")
+
+    await for_each(ask, servers)
+    return Census(tuple(found[session] for session in sorted(found)), tuple(sorted(silent)))
+
+
+async def _cons(server: Place) -> str:
+    answer = bytearray()
+    with suppress(OSError, trio.BrokenResourceError), trio.move_on_after(ANSWERED_S):
+        async with await open_any(*server) as stream:
+            await stream.send_all(b"cons")
+            while part := await stream.receive_some():
+                answer += part
+    return answer.decode(errors="replace")

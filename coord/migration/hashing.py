@@ -1,0 +1,74 @@
+"""What the old ensemble hashes passwords with, and the same for the new one.
+
+ZooKeeper tells no client its algorithm. But it replaces the scheme `auth` in an ACL by the hash of
+the client's password. So a client with a throwaway password creates one ephemeral znode, and reads
+its ACL. The znode lies below /zookeeper, where it changes no Stat that is copied.
+"""
+
+from collections.abc import Collection
+from secrets import token_hex
+from typing import Final
+
+import trio
+
+from coord.client import Acl, Client, ClientConfig, Id, Permission, ZooKeeperError, connect
+from coord.client.administration import alter
+from coord.state.passwords import ALGORITHMS, Algorithms, algorithms_of, guessed
+from coord.wire.requests import ReconfigRequest
+
+PROBED_S: Final = 10.0
+ATTEMPTS: Final = 150
+ASK_AGAIN_S: Final = 0.2
+"""While another change of the new ensemble is not over."""
+
+
+async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
+    """Return the algorithms of an ensemble; None if it does not let that be tried.
+
+    Raises ValueError for an algorithm that coord lacks.
+    """
+    user = f"coord-migrate-{token_hex(8)}"
+    credential, path = f"{user}:{token_hex(16)}".encode(), f"/zookeeper/{user}"
+    try:
+        with trio.fail_after(PROBED_S):
+            async with connect(source) as zk:  # its own session: a refused password ends that
+                await zk.add_auth("digest", credential)
+                await zk.create(path, b"", [Acl(Permission.ALL, Id("auth", ""))], ephemeral=True)
+                acl, _ = await zk.get_acls(path)
+    except (ZooKeeperError, trio.TooSlowError):
+        return None
+    found = tuple(name for entry in acl for name in algorithms_of(credential, entry.id.id or ""))
+    if not found:
+        raise ValueError(
+            "the old ensemble hashes passwords with an algorithm that coord lacks, so none would"
+            f" fit its ACLs: its digestAlg is none of {', '.join(ALGORITHMS)}"
+        )
+    return found
+
+
+async def hash_alike(target: Client, probed: Algorithms | None, sizes: Collection[int]) -> str:
+    """Let the new ensemble accept the old one's passwords; return what that changed, if anything.
+
+    `sizes`: of the hashes in the ACLs, which decide if nothing was probed. Raises ValueError.
+    """
+    nothing = ReconfigRequest(None, None, None, -1)
+    now = (await alter(target, nothing, is_trial=True)).digest_algorithms
+    wanted = probed or guessed(sizes)
+    if set(wanted) <= set(now):
+        return ""
+    if probed is None:
+        wanted = tuple(dict.fromkeys((*now, *wanted)))
+    request = ReconfigRequest(f"digest_algorithm={','.join(wanted)}", None, None, -1)
+    for _ in range(ATTEMPTS):
+        reply = await alter(target, request)
+        if not reply.is_busy:
+            break
+        await trio.sleep(ASK_AGAIN_S)
+    names = " and ".join(wanted)
+    if reply.refusal:
+        raise ValueError(
+            f"the old ensemble's passwords need {names}, and the new one refuses that"
+            f" ({reply.refusal}): every replica must run this release"
+        )
+    reason = "as the old one does" if probed else "for the old one's ACLs hold such hashes"
+    return f"the new ensemble now hashes passwords with {names}, {reason}"

@@ -1,0 +1,27 @@
+"""The clients that the old servers list are named by address."""
+
+from coord.migration.bypass import Census, connections_in, take_census
+from tests.ensemble.processes import reserve_ports
+
+CONS = """\
+ /10.0.0.5:4100[1](queued=0,recved=9,sent=9,sid=0x1a,lop=SETD,est=1,to=4000,lcxid=0x8,lzxid=0x9)
+ /[0:0:0:0:0:0:0:1]:4200[1](queued=0,recved=2,sent=2,sid=0xff0000000000001b,lop=PING,est=1,to=4000)
+ /10.0.0.7:4300[1](queued=0,recved=2,sent=2,sid=0x1c,lop=GETD,est=1,to=4000)
+ /10.0.0.9:4400[1](queued=0,recved=2,sent=2,sid=0x1d,lop=CREA,est=1,to=4000)
+ /10.0.0.9:4500[0](queued=0,recved=1,sent=0)
+
+"""
+
+
+def test_owners_and_writers_are_told_from_other_clients_and_from_those_of_the_relay():
+    assert Census(tuple(connections_in(CONS)), ()).without({0x1D}).described(owner=0x1C) == [
+        "owner past this address: 10.0.0.7:4300 (session 0x1c)",
+        "writing past this address: 10.0.0.5:4100 (session 0x1a)",
+        "connected past this address: [0:0:0:0:0:0:0:1]:4200 (session 0xff0000000000001b)",
+    ]
+
+
+async def test_a_server_that_does_not_tell_is_named():
+    (port,) = reserve_ports(1)
+    (line,) = (await take_census([("127.0.0.1", port)])).described()
+    assert line.startswith(f"no list of clients from 127.0.0.1:{port}")
