@@ -90,8 +90,6 @@ class LinkTransport(Protocol):
 class Link:
     """One connection between two replicas."""
 
-    __slots__ = ("belongs", "dialed", "disk_id", "heard_ms", "level", "peer", "ready", "transport")
-
     def __init__(self, transport: LinkTransport, peer: int) -> None:
         self.transport = transport
         self.peer = peer
@@ -105,6 +103,29 @@ class Link:
         """When the newest message came."""
         self.level = 1
         """The newest rules for the log that the other side knows."""
+        # For `silence`:
+        self.unanswered_bytes = 0
+        """Sent since the newest message came."""
+        self.is_arriving = False
+        """The driver has received a part of a frame."""
+        self.ponged_ms = 0
+        """When the other side was last told so."""
+        self.quiet_since_ms = 0
+        """Since when a message is expected; after the other side was asked for one, since then."""
+        self.is_asked = False
+        self.is_silent = False
+        """It was asked, and has not answered in time."""
+
+    def hear(self, now_ms: int) -> None:
+        """A message has come."""
+        self.heard_ms = now_ms
+        self.unanswered_bytes = 0
+        self.excuse(now_ms)
+
+    def excuse(self, now_ms: int) -> None:
+        """Silence until now says nothing against this link."""
+        self.quiet_since_ms = now_ms
+        self.is_asked = self.is_silent = False
 
 
 class ForeignEnsembleError(Exception):
@@ -198,6 +219,10 @@ class Links:
         self.ready: dict[int, Link] = {}
         self.level = 0
         """Which rules are in force in the ensemble (`genesis`); 0: it is not known yet."""
+        self.on_silence: Callable[[Link], None] = _keep
+        """The driver's: it is told when a link has become silent."""
+        self.mute: set[int] = set()
+        """Replicas at whose address the driver gets a connection, and no answer."""
 
     def dialed(self, transport: LinkTransport, peer: int) -> Link:
         """This side has opened a link to `peer`."""
@@ -244,6 +269,7 @@ class Links:
             )
         self._refused_by.discard(link.peer)
         self.refusals.pop(link.peer, None)
+        self.mute.discard(link.peer)
         return link
 
     def refused(self, link: Link, refusal: LinkRefusal) -> None:
@@ -260,6 +286,8 @@ class Links:
         if self.ready.get(link.peer) in (None, link):
             self.refusals[link.peer] = reason
             self._refused_ms[link.peer] = link.heard_ms
+        elif refusal.ground == RefusalGround.OUTDATED:
+            return  # it has accepted this disk on another link, which has overtaken this Hello
         if refusal.ground == RefusalGround.OUTDATED:
             raise OutdatedFolderError(
                 f"the data folder is an older copy of this replica's: replica {link.peer} has"
@@ -324,6 +352,7 @@ class Links:
             self._warn(f"replica {peer} takes nothing; its link is cut")
             link.transport.close()
             return
+        link.unanswered_bytes += len(frame)
         link.transport.send(frame)
 
     def is_busy(self, peer: int, unsent_bytes: int = BUSY_BYTES) -> bool:
@@ -422,6 +451,10 @@ class Links:
             return None
         self.rivals[peer] = hello.disk_id
         return present
+
+
+def _keep(_link: Link) -> None:
+    """A driver without sockets has no links that lead nowhere."""
 
 
 def _place(link: Link) -> str:

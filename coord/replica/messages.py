@@ -226,6 +226,20 @@ class MemberAddresses:
     """host:port for clients; "" when it was not told."""
 
 
+@record
+class Ping:
+    """To a replica that is missed: does this link lead to you? Since format level 8."""
+
+    TAG = 142
+
+
+@record
+class Pong:
+    """Answer to a Ping, and to a long frame while it arrives. Since format level 8."""
+
+    TAG = 143
+
+
 _OWN: tuple[type, ...] = (
     Hello,
     LinkRefusal,
@@ -241,6 +255,8 @@ _OWN: tuple[type, ...] = (
     ChangeRequest,
     ChangeReply,
     MemberAddresses,
+    Ping,
+    Pong,
 )
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
 """What is understood as far as it goes, so that both sides can say which versions they speak."""

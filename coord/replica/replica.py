@@ -40,12 +40,15 @@ from coord.replica.messages import (
     LinkRefusal,
     MemberAddresses,
     PeerMessageError,
+    Ping,
+    Pong,
     Report,
     decode,
     encode,
 )
 from coord.replica.origin import Origin
 from coord.replica.sessions import SessionTracker
+from coord.replica.silence import SilenceWatch
 from coord.replica.throttle import Throttle
 from coord.replica.transfers import TRANSFER_MESSAGES, SnapshotStore, Transfers
 from coord.replica.write_path import WritePath
@@ -84,6 +87,7 @@ class Replica:
         self.clients = self._make_clients(recovered)
         self.node = node = _node_of(settings.node, recovered, draw, driver.now_ms())
         self.links = Links(node, driver.complain)
+        self._silence = SilenceWatch(node, self.links, settings.node.election_ms)
         self.transfers = Transfers(node, self.links, trees, driver.complain)
         self.sessions = SessionTracker(node, self.clients, settings.tick_ms // 2, driver.wall_ms)
         self.reload = Reload(node, self.links, self.transfers)
@@ -142,6 +146,8 @@ class Replica:
             ChangeRequest: self._change_asked,
             ChangeReply: self._change_answered,
             MemberAddresses: self.changes.placed,
+            Ping: self._silence.pinged,
+            Pong: self._silence.ponged,
         }
 
     def _machine_of(self, store: Store) -> StateMachine:
@@ -246,7 +252,7 @@ class Replica:
     def received(self, link: Link, frame: bytes) -> None:
         """A frame has come from another replica; raises PeerMessageError when it is none."""
         message = decode(frame)
-        link.heard_ms = self.now_ms
+        link.hear(self.now_ms)
         if not link.ready:
             ready = self.links.greeted(link, message)
             if ready is not None:
@@ -295,6 +301,7 @@ class Replica:
         self.sessions.tick()
         self.transfers.tick(self.now_ms, is_filling=self.clients.disk_reserve.is_filling)
         self.links.tick(self.now_ms)
+        self._silence.tick(self.now_ms)
         self.links.level = level = self.machine.settings.format_level if self.applied.index else 0
         if self._leader == self.id:
             if level < FORMAT_LEVEL:

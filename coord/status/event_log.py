@@ -280,8 +280,9 @@ class EventLog:
         """What is left when no quorum comes back; told once."""
         told, writes = self._told("hope"), self._told("writes")
         is_without = writes.level == Level.ERROR and self._now_ms - self._well_ms > HOPELESS_MS
-        is_refused = bool(self._replica.links.refusals)  # by others, who have their data
-        return HOPELESS if is_without and not is_refused and RESCUE not in writes.text else told
+        links = self._replica.links
+        are_there = bool(links.refusals or links.mute)  # the others, and so are their data
+        return HOPELESS if is_without and not are_there and RESCUE not in writes.text else told
 
     def _newer_rules(self) -> Line:
         """What an upgrade ends with: see `raise_level` in `coord.replica.changes`."""

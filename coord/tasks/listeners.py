@@ -5,6 +5,10 @@ both sides, or both while an ensemble goes from one to the other: a frame begins
 than a handshake. Of two replicas the one with the higher id dials. Whom there is to dial, the log's
 configuration says, and while there is none, the file. A replica may have moved: it is looked for
 where either of them has it, and if nobody comes who should, it dials itself.
+
+A link is silent (`coord.replica.silence`) when it leads nowhere, but also when the peer is paused.
+To tell the two apart a replica knocks: it opens a connection that the peer ends without a Hello. A
+peer that answers the knock runs, so a link that is still silent then is closed and dialled anew.
 """
 
 import contextlib
@@ -19,6 +23,7 @@ from typing import Any, Final
 
 import trio
 
+from coord import names
 from coord.config import Config
 from coord.credentials import Credentials, names_host
 from coord.replica.links import Link
@@ -26,7 +31,7 @@ from coord.replica.messages import PeerMessageError
 from coord.replica.replica import Replica
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.faults import OWN_FAULTS, Complaints, described
-from coord.tasks.peer_links import PeerSocket
+from coord.tasks.peer_links import NO_FRAME, PeerSocket
 from coord.tasks.poller import Poller
 from coord.tasks.resources import client_descriptors
 from coord.tasks.sockets import (
@@ -38,7 +43,7 @@ from coord.tasks.sockets import (
     listen,
 )
 from coord.tasks.tcp import limit_silence, limit_unsent
-from coord.tasks.tls import HandshakeError, Handshakes, Stream, TlsSocket, speaks_tls
+from coord.tasks.tls import HandshakeError, Handshakes, MuteError, Stream, TlsSocket, speaks_tls
 from coord.wire.address import Address, certified_name
 from coord.wire.records import Id
 
@@ -55,10 +60,16 @@ disk: what is under way on it would be sent again. Twice as long as followers wa
 longer."""
 HELLO_S: Final = 10.0
 """Who has opened a link and not said who it is by then is cut, as a client that does not greet."""
+KNOCK_S: Final = 1.5
+"""How long a knock may take; less than DIAL_TIMEOUT_S, which would look like an answer."""
 MISSED_S: Final = 1.0
 """Pause between attempts to reach a replica that is to dial: it may not know where."""
 REFUSED_PAUSE_S: Final = 1.0
 """Pause after an attempt that a certificate or a name has ended: they are not mended at once."""
+MUTE: Final = (
+    "the connection is accepted, but no replica answers: the replica is paused or still starting,"
+    " or a proxy before it does not reach it"
+)
 LOOK_AGAIN_S: Final = 0.2
 """Between two looks at who belongs to the ensemble."""
 SUBJECT_LENGTH_MAX: Final = 1024
@@ -201,6 +212,7 @@ class Listeners:
     def begin(self, nursery: trio.Nursery) -> None:
         """Dial, and admit who comes, with tasks of this nursery."""
         self._nursery = nursery
+        self._replica.links.on_silence = lambda link: nursery.start_soon(self._close_if_dead, link)
         nursery.start_soon(self._follow_members)
         nursery.start_soon(self._doubt_own_name)
 
@@ -316,38 +328,104 @@ class Listeners:
 
     async def _keep_link(self, other: int, scope: trio.CancelScope) -> None:
         """Keep the link to a replica: dial, wait until it is lost, dial again."""
-        is_to_dial = other > self._config.id
+        links = self._replica.links
+        pause_s = MISSED_S if other > self._config.id else DIAL_AGAIN_S
         with scope:
+            if other > self._config.id:
+                await trio.sleep(MISSED_S)
             while True:
-                if is_to_dial:
-                    await trio.sleep(MISSED_S)
-                fault = ""
-                present = self._replica.links.ready.get(other)
-                was_faster = present is not None and not present.dialed
-                for place in [] if was_faster else self._places(other):
-                    fault = await self._link_once(other, place)
-                    if fault:
-                        self._complaints.say(f"no link to replica {other} at {place}: {fault}")
-                await trio.sleep(REFUSED_PAUSE_S if fault else DIAL_AGAIN_S)
+                has_fault = await self._seek(other)
+                if link := links.ready.get(other):
+                    await _socket_of(link).closed.wait()
+                    # After a silence the peer may not know of it; else it is the first to dial.
+                    await trio.sleep(min(pause_s, 3 * DIAL_AGAIN_S) if link.is_silent else pause_s)
+                elif other in links.mute:  # Hellos would pile up at a replica that is paused
+                    await self._knock_until(other, lambda: other in links.ready)
+                else:
+                    await trio.sleep(REFUSED_PAUSE_S if has_fault else pause_s)
+
+    async def _seek(self, other: int) -> bool:
+        """Dial each place of a replica until there is a link; whether a fault was met."""
+        links, faults = self._replica.links, set[str]()
+        for place in self._places(other):
+            if other in links.ready:
+                names.learn(place.host)  # this side may have to dial the next link
+            elif fault := await self._link_once(other, place):
+                faults.add(fault)
+                if fault != MUTE or other in links.mute:  # once is usual for one that starts
+                    self._complaints.say(f"no link to replica {other} at {place}: {fault}")
+        if MUTE in faults and other not in links.ready:
+            links.mute.add(other)
+        else:
+            links.mute.discard(other)
+        return bool(faults)
 
     async def _link_once(self, other: int, place: Address) -> str:
-        """Dial, and wait until another link is needed; what has to be mended first, or ""."""
+        """Dial, and wait until the link is lost or has been greeted; what went wrong, or ""."""
         try:
             stream = await self._dial(place)
         except (HandshakeError, UnknownNameError) as error:
-            return str(error)
+            return MUTE if isinstance(error, MuteError) else str(error)
         if stream is None:
             return ""
         transport = self._peer_socket(stream, str(place))
+        link = self._replica.links.dialed(transport, other)
         try:
-            transport.start(self._replica.links.dialed(transport, other))
+            transport.start(link)
         except OSError as error:  # the kernel can watch no more sockets
             transport.close()
             return f"this host sets a limit: {error.strerror}"
         finally:
             self._poller.flush_all()
-        await transport.wait_until_cut()
-        return stream.fault if isinstance(stream, TlsSocket) else ""
+        with trio.move_on_after(max(MISSED_S, self._config.election_ms / 1000)):
+            await transport.closed.wait()
+            return stream.fault if isinstance(stream, TlsSocket) else ""
+        if link.ready:
+            return ""
+        self._close(link)
+        return MUTE
+
+    async def _close_if_dead(self, link: Link) -> None:
+        """Close a silent link as soon as its peer is known to run, or after a long silence."""
+        closed, since_ms = _socket_of(link).closed, link.quiet_since_ms
+
+        def is_over() -> bool:
+            return closed.is_set() or not link.is_silent or link.quiet_since_ms != since_ms
+
+        await self._knock_until(link.peer, is_over)
+        await trio.sleep(DIAL_AGAIN_S)  # a peer that has just woken up answers on the link, too
+        if not is_over():
+            self._close(link)
+
+    async def _knock_until(self, other: int, is_over: Callable[[], bool]) -> None:
+        """Return when a replica has answered a knock, that is of no more use, or time is up."""
+        with trio.move_on_after(self._silence_ms / 1000):
+            while not is_over():
+                for place in self._places(other):
+                    with trio.move_on_after(KNOCK_S):
+                        if await self._knock(place):
+                            return
+                await trio.sleep(DIAL_AGAIN_S)
+
+    async def _knock(self, place: Address) -> bool:
+        """Wait until whoever is behind an address reacts; False when nobody is there."""
+        try:
+            stream = await self._dial(place)  # with TLS, the handshake is the knock
+        except UnknownNameError:
+            return False
+        except HandshakeError:
+            return True
+        if stream is None:
+            return False
+        with contextlib.closing(stream), contextlib.suppress(OSError):
+            if isinstance(stream, socket.socket):
+                stream.send(NO_FRAME)
+                await trio.lowlevel.wait_readable(stream)
+        return True
+
+    def _close(self, link: Link) -> None:
+        link.transport.close()
+        self._poller.flush_all()
 
     async def _dial(self, place: Address) -> Stream | None:
         """Connect; None when nobody answers there. Raises HandshakeError, UnknownNameError."""
@@ -390,6 +468,11 @@ class Listeners:
         else:  # anybody may say anything, as often as he likes
             self._complaints.say(f"refused a link from {_host(address)}: no replica speaks so")
         link.transport.close()
+
+
+def _socket_of(link: Link) -> PeerSocket:
+    assert isinstance(link.transport, PeerSocket)
+    return link.transport
 
 
 def _host(address: str) -> str:

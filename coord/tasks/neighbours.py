@@ -14,6 +14,7 @@ import trio
 from coord.consensus.configuration import EnsembleMember
 from coord.console.ensemble import LAG, Figures
 from coord.replica.replica import Replica
+from coord.tasks.sockets import UnknownNameError, connect
 from coord.wire.address import Address, certified_name
 
 ASK_EVERY_S: Final = 1.0
@@ -66,7 +67,10 @@ class Neighbours:
 async def _connected(member: EnsembleMember, context: ssl.SSLContext | None) -> trio.abc.Stream:
     """Connect as a client does; a replica's certificate names the host that others dial."""
     address = Address.parse(member.client_address)
-    stream = await trio.open_tcp_stream(address.host, address.port)
+    sock = await connect(address)
+    if sock is None:
+        raise ConnectionError(f"nobody answers at {address}")
+    stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
     if context is None:
         return stream
     host = certified_name(Address.parse(member.peer_address).host)
@@ -87,7 +91,7 @@ async def _ask(
                 await stream.send_all(b"tell\n")
                 while len(answer) < ANSWER_BYTES_MAX and (piece := await stream.receive_some()):
                     answer += piece
-        except (OSError, ValueError, trio.BrokenResourceError):
+        except (OSError, ValueError, UnknownNameError, trio.BrokenResourceError):
             return
         rows = (line.partition("\t") for line in answer.decode(errors="replace").splitlines())
         figures = {

@@ -10,7 +10,6 @@ import trio
 from coord.replica.links import Link
 from coord.replica.messages import PeerMessageError
 from coord.tasks.poller import READ, WRITE, Poller, receive, send_buffer_of
-from coord.tasks.tcp import repeats
 from coord.tasks.tls import Stream
 from coord.wire.frames import FrameBuffer, FrameError
 
@@ -20,11 +19,9 @@ FRAME_BYTES_MAX: Final = 64 << 20
 HELLO_BYTES_MAX: Final = 64 << 10
 """So much of an unfinished frame is kept for who has not said who it is: what may come first is far
 shorter."""
+NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
+"""A replica of any release that reads this closes the connection, and says nothing."""
 BROKEN: Final = select.EPOLLERR | select.EPOLLHUP
-LOOK_S: Final = 0.2
-"""How often a link is looked at whether the network carries it."""
-REPEATS_MAX: Final = 2
-"""So often the same may be sent again: after about 0.2 s, and 0.4 s later."""
 
 
 class PeerSocket:
@@ -68,17 +65,6 @@ class PeerSocket:
         self.link = link
         self._poller.add(self._socket.fileno(), self, READ)
 
-    async def wait_until_cut(self) -> None:
-        """Return when the socket is gone, or the network does not carry what it sends.
-
-        TCP would find out when the network is whole again only as late as it was cut: it waits
-        twice as long before each repetition. Then a new link is there long before, and replaces
-        this one. A process that stands still is no reason: its host goes on to acknowledge.
-        """
-        while not self.closed.is_set() and repeats(self._socket) < REPEATS_MAX:
-            with trio.move_on_after(LOOK_S):
-                await self.closed.wait()
-
     @property
     def unsent_bytes(self) -> int:
         """What the socket did not take yet."""
@@ -118,11 +104,16 @@ class PeerSocket:
                     self._received(self.link, frame)
                 except PeerMessageError as error:
                     self._refused(self.link, error)
-            if self._frames.held_bytes > HELLO_BYTES_MAX and not self.link.ready:
-                self._shut()
-                return
-        if events & WRITE:
+            if self._frames.held_bytes:
+                self._note_unfinished()
+        if events & WRITE and not self._is_closed:
             self._mark()
+
+    def _note_unfinished(self) -> None:
+        if self._frames.held_bytes > HELLO_BYTES_MAX and not self.link.ready:
+            self._shut()
+        else:
+            self.link.is_arriving = True
 
     def flush(self) -> None:
         """Send what is queued."""

@@ -2,7 +2,7 @@
 
 Rules
 
-1. A name is looked up anew each time: what it means may change, and others follow it.
+1. A name is looked up each time, by `coord.names`: what it means may change.
 2. A replica listens at every address of its host that a name means: others may dial any of them.
 3. An address that this host does not have yet is waited for: after a power cut a host may be up
    before its network is, and the name of a pod that is not ready means none.
@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import trio
 
+from coord import names
 from coord.wire.address import Address
 
 BACKLOG: Final = 1024
@@ -26,8 +27,6 @@ ATTEMPT_EVERY_S: Final = 0.2
 beside it finds out sooner that the network is whole again."""
 DIAL_TIMEOUT_S: Final = 2.0
 """An attempt that hangs is given up, the next one may find the replica restarted."""
-LOOK_UP_TIMEOUT_S: Final = 20.0
-"""A resolver whose first server is dead asks the next one after 5 s, for each domain it tries."""
 LOOK_AGAIN_S: Final = 0.5
 """Pause before it is seen again whether one can listen at an address."""
 ABSENT: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
@@ -65,13 +64,12 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
     where = f"{key}: cannot listen on {address}"
     port = address.port if port is None else port
     try:
-        found = socket.getaddrinfo(address.host, port, type=socket.SOCK_STREAM)
+        found = _places(names.look_up_blocking(address.host), port)
     except (OSError, UnicodeError) as error:
         fault = f"{where}: the name is not known ({_words(error)})"
         raise AbsentError(fault, _advice(key, address)) from None
     listeners: list[socket.socket] = []
-    # A hosts file that names a host twice gives the same place twice.
-    for place in dict.fromkeys((family, place) for family, _, _, _, place in found):
+    for place in found:
         try:
             listeners.append(_listener(*place))
         except OSError as error:
@@ -133,14 +131,15 @@ async def _is_loopback(address: Address) -> bool:
 
 async def _meanings(address: Address) -> list[tuple[int, Any]]:
     """Return families, and addresses as their sockets take them. Raises UnknownNameError."""
-    host, port = address.host, address.port
     try:
-        with trio.fail_after(LOOK_UP_TIMEOUT_S):
-            found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except trio.TooSlowError:
-        raise UnknownNameError("nobody says what the name means") from None
+        return _places(await names.look_up(address.host), address.port)
     except (OSError, UnicodeError) as error:
         raise UnknownNameError(f"the name is not known ({_words(error)})") from None
+
+
+def _places(ips: Iterable[str], port: int) -> list[tuple[int, Any]]:
+    """The same for IP addresses, which need no resolver."""
+    found = (socket.getaddrinfo(ip, port, type=socket.SOCK_STREAM)[0] for ip in ips)
     return [(family, place) for family, _, _, _, place in found]
 
 

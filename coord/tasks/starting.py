@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import trio
 
+from coord import names
 from coord.config import Config
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import await_places
@@ -29,6 +30,8 @@ async def can_begin(
     """
 
     async def wait() -> bool:
+        for place in (*config.places.values(), *(each.peer for each in config.replicas)):
+            names.learn(place.host)  # side by side, for each may take seconds
         await await_places(config.places, warn)
         if config.tls is not None:
             await await_certificate(config.tls, warn)

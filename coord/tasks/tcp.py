@@ -30,11 +30,5 @@ def limit_silence(stream: Stream, limit_ms: int) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
 
-def repeats(stream: Stream) -> int:
-    """How often in a row the kernel has sent the same again."""
-    info: bytes = _tcp(stream).getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)
-    return info[2]  # tcpi_retransmits
-
-
 def _tcp(stream: Stream) -> socket.socket:
     return stream.socket if isinstance(stream, TlsSocket) else stream

@@ -212,6 +212,10 @@ class HandshakeError(Exception):
     """The connection is closed; a few words that say why."""
 
 
+class MuteError(HandshakeError):
+    """The other side has not finished the handshake in time."""
+
+
 async def speaks_tls(sock: socket.socket) -> bool:
     """Whether the other side begins a handshake, by its first byte, which stays with the kernel.
 
@@ -257,7 +261,7 @@ class Handshakes:
                     await trio.lowlevel.wait_writable(tls.fileno())
             is_done = True
         except trio.TooSlowError:
-            raise HandshakeError(f"no handshake within {seconds:.0f} s") from None
+            raise MuteError(f"no handshake within {seconds:.0f} s") from None
         except ssl.SSLError as error:
             await _say_farewell(tls)
             raise HandshakeError(reason_of(error)) from None

@@ -91,7 +91,7 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     ensemble.hosts[behind].wipe()
     ensemble.start(behind)
     ensemble.until(lambda: ensemble[behind].replica.transfers.is_receiving)
-    before = links[behind]
+    before, offered = links[behind], ensemble.counts["snapshot sent"]  # some may have been refused
     with ensemble.stuck_disk(behind):
         assert ensemble.network.dial_too(behind, ensemble.leader)
         ensemble.until(lambda: links[behind] is not before)
@@ -100,7 +100,7 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     ensemble.run(50)
     ensemble.resume()
     ensemble.run(100)
-    assert ensemble.counts["snapshot installed"] == ensemble.counts["snapshot sent"] == 1
+    assert (ensemble.counts["snapshot installed"], ensemble.counts["snapshot sent"]) == (1, offered)
 
 
 def test_the_log_is_not_kept_for_who_is_sent_a_tree_and_stands_still(with_trees):

@@ -20,8 +20,8 @@ from coord.replica.links import Link, Links
 from coord.replica.messages import VERSION, Hello, decode, encode
 from coord.storage.errors import DamagedTree
 from coord.tasks.client_connections import ClientSocket
-from coord.tasks.listeners import HELLO_S, SILENCE_MIN_MS, Listeners
-from coord.tasks.peer_links import FRAME_BYTES_MAX, HELLO_BYTES_MAX, LENGTH
+from coord.tasks.listeners import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS, Listeners
+from coord.tasks.peer_links import FRAME_BYTES_MAX, HELLO_BYTES_MAX, LENGTH, NO_FRAME
 from coord.tasks.poller import Poller
 from coord.tasks.tls import Handshakes, TlsSocket
 from tests.certificates import Authority
@@ -49,6 +49,7 @@ class Linked:
             self.links.ready[link.peer] = link
 
     def unlinked(self, link):
+        self.links.lost(link)
         self.lost.append(link)
 
 
@@ -171,24 +172,65 @@ async def test_a_link_on_which_nothing_is_acknowledged_is_given_up(tmp_path, is_
         await listeners.serve_until(lambda: listeners.replica.lost, 30)
 
 
-async def test_a_link_that_the_network_does_not_carry_is_replaced_by_another(tmp_path):
-    """TCP alone would find out when the network is whole again as late as it was cut."""
+async def accepted(listener):
+    return (await trio.to_thread.run_sync(listener.accept))[0]
+
+
+def fall_silent(links, link):
+    link.is_silent = True
+    links.on_silence(link)
+
+
+async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_knock(tmp_path):
     async with (
         opened(2, tmp_path, SILENCE_MIN_MS) as listeners,
-        dialled(listeners) as (first, listener),
+        dialled(listeners) as (_, listener),
     ):
         links = listeners.replica.links
         before = links.ready[1]
         kept_ms = before.transport._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
         assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
-        deafen(first)
-        links.send(1, b"a frame")
-        listeners.poller.flush_all()
-        second, _ = await trio.to_thread.run_sync(listener.accept)
-        with second:
+        fall_silent(links, before)
+        for is_answered in False, True:
+            with await accepted(listener) as knock:
+                assert await trio.to_thread.run_sync(knock.recv, 9) == NO_FRAME
+                assert not listeners.replica.lost
+                if not is_answered:
+                    assert await trio.to_thread.run_sync(knock.recv, 9) == b""
+        with await accepted(listener) as second:
             say_hello(second, receiver=2)
-            await listeners.serve_until(lambda: links.ready[1] is not before, 30)
-            assert not listeners.replica.lost
+            await listeners.serve_until(lambda: links.ready, 30)
+        assert listeners.replica.lost == [before]
+
+
+async def test_the_link_to_a_peer_that_was_only_paused_is_kept(tmp_path):
+    async with (
+        opened(2, tmp_path, SILENCE_MIN_MS) as listeners,
+        dialled(listeners) as (_, listener),
+    ):
+        links = listeners.replica.links
+        fall_silent(links, links.ready[1])
+        with await accepted(listener):
+            links.ready[1].hear(1)
+        with pytest.raises(trio.TooSlowError):
+            await listeners.serve_until(lambda: listeners.replica.lost, 5 * DIAL_AGAIN_S)
+
+
+async def test_a_knock_is_answered_without_a_line_in_the_log(tmp_path):
+    async with opened(1, tmp_path) as listeners:
+        with listeners.connect() as knock:
+            knock.sendall(NO_FRAME)
+            await listeners.serve_until(lambda: listeners.replica.lost, 30)
+            assert (knock.recv(1), listeners.warnings) == (b"", [])
+
+
+async def test_a_hello_without_an_answer_is_given_up_and_told_the_second_time(tmp_path):
+    async with opened(2, tmp_path) as listeners:
+        with socket.create_server(listeners.peer):
+            await listeners.serve_until(lambda: listeners.warnings, 30)
+            assert len(listeners.replica.lost) == 2
+            assert "the connection is accepted, but no replica answers" in listeners.warnings[0]
+            assert listeners.replica.links.mute == {1}
 
 
 PLAIN, ACCEPT, WANT, NEED = STEPS = (None, "accept", "want", "need")
@@ -207,11 +249,11 @@ async def test_tls_between_replicas_begins_and_ends_at_one_after_the_other(tmp_p
     async with (
         opened(1, tmp_path, ports=ports, **keys_of(files, lower)) as one,
         opened(2, tmp_path, ports=ports, **keys_of(files, higher)) as two,
-        trio.open_nursery() as nursery,
     ):
-        for each in one, two:
-            nursery.start_soon(each.serve_until, lambda links=each.replica.links: links.ready, 30)
-    link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
+        async with trio.open_nursery() as nursery:
+            for each in one, two:
+                nursery.start_soon(each.serve_until, lambda at=each.replica.links: at.ready, 30)
+        link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
     assert (link.dialed, isinstance(link.transport._socket, TlsSocket)) == (True, is_encrypted)
     for step, peer, told in (lower, 2, one.warnings), (higher, 1, two.warnings):
         line = f'the link with replica {peer} is in clear, as tls_peers = "{step}" allows'

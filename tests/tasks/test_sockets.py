@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from coord.names import forget
 from coord.tasks import sockets
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.listeners import Listener
@@ -46,8 +47,10 @@ class Resolver:
 @pytest.fixture
 def names(monkeypatch):
     made = Resolver(socket.getaddrinfo)
+    monkeypatch.setattr("coord.names.FRESH_S", 30)
     monkeypatch.setattr(socket, "getaddrinfo", made.look_up)
-    return made
+    yield made
+    forget()
 
 
 @pytest.fixture
@@ -159,7 +162,7 @@ async def test_an_address_is_waited_for_and_said_until_it_is_this_hosts(
     port, names, autojump_clock
 ):
     before, here = {"zk-0.zk": [NOBODYS]}, {"zk-0.zk": ["127.0.0.1"]}
-    names.coming = [{}, {}, {}, before, {}, before, here]
+    names.coming = [{}, {}, {}, before, before, before, before, here, here]
     names.coming += [{}, {}, {NOBODYS: ["127.0.0.1"]}]  # a network that comes up late
     places = {"client": Address("zk-0.zk", port), "admin_address": Address(NOBODYS, port)}
     said: list[str] = []

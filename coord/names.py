@@ -1,0 +1,140 @@
+"""What the name of a host means: the one resolver of replicas, clients and commands.
+
+Rules
+
+1. A name is looked up each time that it is asked for: its addresses may change.
+2. A process remembers the last addresses of each name. It goes on with them when the look-up fails
+   or takes longer than FRESH_S; a late answer counts from the next time on. "No such name" is a
+   failure like any other: a name server that has just started says that, too.
+3. A name has one look-up at a time, in a daemon thread. The system's resolver cannot be cancelled,
+   and a look-up that hangs must neither pile up threads nor hold up the end of the process.
+"""
+
+import contextlib
+import ipaddress
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+import trio
+
+FRESH_S: Final = 0.1
+"""How long a look-up is waited for, from its start, when the name has addresses from before."""
+FIRST_S: Final = 30.0
+"""The same when it has none. A resolver whose first server is dead asks the next one after 5 s, for
+each domain that it tries."""
+IN_NUMBERS: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
+"""Asks no resolver."""
+
+_last: dict[str, tuple[str, ...]] = {}
+"""The last addresses of each name."""
+_newest: dict[str, "_LookUp"] = {}
+"""The newest look-up of each name."""
+
+
+class _LookUp:
+    """One call of the system's resolver, and those who wait for it."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.is_over = False
+        self._begun = time.monotonic()
+        self._fault: Exception = socket.gaierror(socket.EAI_AGAIN, "no name server answers")
+        self._waiting: set[Callable[[], object]] = set()
+
+    def run(self) -> None:
+        try:
+            found = socket.getaddrinfo(self.name, 0, type=socket.SOCK_STREAM)
+            # A link-local address comes with the number of its interface beside it.
+            numbers = (socket.getnameinfo(place, IN_NUMBERS)[0] for *_, place in found)
+            _last[self.name] = tuple(dict.fromkeys(numbers))
+        except (OSError, UnicodeError) as error:
+            self._fault = error
+        finally:
+            self.is_over = True
+            for wake in self._waiting.copy():
+                with contextlib.suppress(trio.RunFinishedError):
+                    wake()
+
+    @contextlib.contextmanager
+    def waking(self, wake: Callable[[], object]) -> Iterator[float]:
+        """Have `wake` called at the end, from any thread; yield the seconds to wait for that."""
+        self._waiting.add(wake)
+        try:
+            left_s = self._begun + FRESH_S - time.monotonic() if self.name in _last else FIRST_S
+            yield 0 if self.is_over else max(0, left_s)
+        finally:
+            self._waiting.discard(wake)
+
+    def addresses(self) -> tuple[str, ...]:
+        if self.name not in _last:
+            raise type(self._fault)(*self._fault.args)  # each has a traceback of its own
+        return _last[self.name]
+
+
+def _begin(name: str) -> _LookUp:
+    """Return the look-up that is under way, or a new one (rule 3)."""
+    fresh = _LookUp(name)
+    before = _newest.get(name)
+    if before is not None and not before.is_over:
+        return before
+    try:
+        threading.Thread(target=fresh.run, name=f"coord looks up {name}", daemon=True).start()
+    except RuntimeError:  # the host gives this process no more threads
+        fresh.run()
+    _newest[name] = fresh
+    return fresh
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def learn(host: str) -> None:
+    """Begin to look a host up: the DNS may be away when its addresses are needed."""
+    if not _is_address(host):
+        _begin(host)
+
+
+def is_known(host: str) -> bool:
+    """Whether the addresses of a host can be had without waiting for the DNS."""
+    return host in _last or _is_address(host)
+
+
+async def look_up(host: str) -> tuple[str, ...]:
+    """Return the IP addresses of a host; raises OSError or UnicodeError if it never had any."""
+    if _is_address(host):
+        await trio.lowlevel.checkpoint()
+        return (host,)
+    asked, over = _begin(host), trio.Event()
+    wake = partial(trio.lowlevel.current_trio_token().run_sync_soon, over.set)
+    with asked.waking(wake) as seconds, trio.move_on_after(seconds):
+        await over.wait()
+    return asked.addresses()
+
+
+def look_up_blocking(host: str) -> tuple[str, ...]:
+    """As `look_up`, outside Trio."""
+    if _is_address(host):
+        return (host,)
+    asked, over = _begin(host), threading.Event()
+    with asked.waking(over.set) as seconds:
+        over.wait(seconds)
+    return asked.addresses()
+
+
+def forget() -> None:
+    """Know no name any more."""
+    _last.clear()
+    _newest.clear()
+
+
+os.register_at_fork(after_in_child=_newest.clear)  # their threads stay in the parent

@@ -1,0 +1,88 @@
+"""Finds the links that may lead nowhere, although their sockets are open.
+
+A proxy or a firewall between two replicas can answer TCP itself after it has lost its far side.
+Only silence shows that. The driver is told of a silent link, and replaces it if the peer runs.
+
+1. A replica expects to hear from a peer after it has sent that peer something, and from all peers
+   while it has no leader. An idle link between two followers costs nothing.
+2. After half an election timeout without a byte the replica sends a Ping. After the other half the
+   link is silent. A link that carries one direction alone is silent at the end that hears nothing.
+3. On a slow network a Ping waits behind long frames. So a replica that is receiving a long frame
+   sends Pongs unasked.
+4. A replica that was paused begins to count anew.
+5. A replica of an older release knows neither message. It answers a PreVote, which binds nobody,
+   and gets more time instead of rule 3.
+"""
+
+from typing import Final
+
+from coord.consensus.messages import PreVote
+from coord.replica.links import Link, LinkedNode, Links
+from coord.replica.messages import Ping, Pong, encode
+from coord.state.genesis import EIGHTH_RULES
+
+SLOWEST_BYTES_PER_MS: Final = 16
+"""The slowest network over which a replica of an older release is sure to get a snapshot."""
+
+
+class SilenceWatch:
+    """Watches the ready links of one replica."""
+
+    def __init__(self, node: LinkedNode, links: Links, election_ms: int) -> None:
+        self._node = node
+        self._links = links
+        self._election_ms = election_ms
+        self._now_ms = 0
+
+    def tick(self, now_ms: int) -> None:
+        """Ask the peers that are missed, and report the links on which that had no answer."""
+        was_paused = now_ms - self._now_ms > self._election_ms
+        self._now_ms = now_ms
+        is_led = self._node.serves
+        for link in self._links.ready.values():
+            if link.is_arriving:
+                self._acknowledge(link)
+            if was_paused or (is_led and not link.unanswered_bytes):
+                link.excuse(now_ms)
+            elif not link.is_silent:
+                self._expect(link)
+
+    def pinged(self, peer: int, _ping: Ping) -> None:
+        """Answer, and expect no answer to that."""
+        self._links.ready[peer].transport.send(encode(Pong()))
+
+    def ponged(self, _peer: int, _pong: Pong) -> None:
+        """It has been heard, which is all that it is for."""
+
+    def _acknowledge(self, link: Link) -> None:
+        """A part of a frame has come (rule 3)."""
+        link.is_arriving = False
+        link.excuse(self._now_ms)
+        is_due = self._now_ms - link.ponged_ms >= self._election_ms // 3
+        if is_due and link.level >= EIGHTH_RULES:
+            link.ponged_ms = self._now_ms
+            link.transport.send(encode(Pong()))
+
+    def _expect(self, link: Link) -> None:
+        if not link.is_asked:
+            if self._now_ms - link.quiet_since_ms >= self._election_ms // 2:
+                link.is_asked, link.quiet_since_ms = True, self._now_ms
+                self._links.send(link.peer, encode(self._question(link)))
+        elif self._now_ms - link.quiet_since_ms >= self._answer_ms(link):
+            link.is_silent = True
+            self._links.on_silence(link)
+
+    def _question(self, link: Link) -> Ping | PreVote:
+        if link.level >= EIGHTH_RULES:
+            return Ping()
+        # No pre-vote has the nonce 0: consensus ignores the reply.
+        return PreVote(self._node.ensemble, self._node.disk[1], nonce=0, empty=True, succeeds=0)
+
+    def _answer_ms(self, link: Link) -> int:
+        """How long the answer may take (rules 2 and 5)."""
+        if link.level >= EIGHTH_RULES:
+            return self._election_ms // 2
+        # A voter whose heartbeats wait behind long frames speaks by itself: it holds pre-votes.
+        votes = self._node.counts(link.peer, link.disk_id)
+        transfer_ms = 0 if votes else link.unanswered_bytes // SLOWEST_BYTES_PER_MS
+        return self._election_ms * 3 // 2 + transfer_ms

@@ -1,0 +1,82 @@
+"""Names are followed to where they move, and outlast a DNS that is away."""
+
+import socket
+import threading
+
+import pytest
+import trio
+
+from coord import names
+
+
+class HeldResolver:
+    """Answers what a test tells it, while the test lets it."""
+
+    def __init__(self):
+        self.means: str | None = "10.0.0.1"
+        self.answers = threading.Event()
+        self.answers.set()
+        self.asked = 0
+
+    def getaddrinfo(self, _host, port, **_more):
+        self.asked += 1
+        self.answers.wait()
+        if self.means is None:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return 2 * [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (self.means, port))]
+
+
+def look_ups():
+    return [each for each in threading.enumerate() if each.name == "coord looks up zk"]
+
+
+@pytest.fixture
+def dns(monkeypatch):
+    made = HeldResolver()
+    monkeypatch.setattr(socket, "getaddrinfo", made.getaddrinfo)
+    yield made
+    made.answers.set()
+    for thread in look_ups():
+        thread.join()
+    names.forget()
+
+
+@pytest.fixture(params=["trio", "blocking"])
+def look_up(request):
+    if request.param == "trio":
+        return lambda host: trio.run(names.look_up, host)
+    return names.look_up_blocking
+
+
+def test_an_address_needs_no_resolver(dns, look_up):
+    assert [look_up(ip) for ip in ("10.0.0.7", "fe80::1%lo")] == [("10.0.0.7",), ("fe80::1%lo",)]
+    assert dns.asked == 0
+
+
+def test_a_name_keeps_its_last_address_until_it_has_another(dns, look_up, monkeypatch):
+    monkeypatch.setattr(names, "FRESH_S", 30)
+    dns.means = None
+    with pytest.raises(socket.gaierror, match="not known"):
+        look_up("zk")
+    for dns.means, found in ("10.0.0.1", "10.0.0.1"), (None, "10.0.0.1"), ("10.0.0.2", "10.0.0.2"):
+        assert look_up("zk") == (found,)
+
+
+def test_a_look_up_that_hangs_has_one_daemon_thread_and_counts_when_it_ends(dns, look_up):
+    look_up("zk")
+    dns.answers.clear()
+    dns.means = "10.0.0.2"
+    assert {look_up("zk") for _ in range(50)} == {("10.0.0.1",)}
+    thread = look_ups()[-1]
+    assert (dns.asked, thread.daemon) == (2, True)
+    dns.answers.set()
+    thread.join()
+    dns.answers.clear()
+    assert look_up("zk") == ("10.0.0.2",)
+
+
+def test_a_first_look_up_that_hangs_ends_with_its_cause(dns, look_up, monkeypatch):
+    monkeypatch.setattr(names, "FIRST_S", 0.01)
+    dns.answers.clear()
+    with pytest.raises(socket.gaierror, match="no name server answers"):
+        look_up("zk")
