@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 from pathlib import Path
 
 import attrs
@@ -23,10 +24,14 @@ from coord.cli.console import (
 from coord.cli.following import Habits, followed
 from coord.cli.servers import client_config, hosts_option, shown
 from coord.client import NoAuth, OperationTimeout, ZooKeeperError
+from coord.state.genesis import NewerReleaseError
 from coord.storage.archive import ArchiveWriter, Stretch, stretches_in
-from coord.storage.backups import BackupError, BackupSummary, read
+from coord.storage.archive_files import MISSING, Damage
+from coord.storage.archive_scrub import ArchiveScrub
+from coord.storage.backups import BackupError, read
 from coord.storage.errors import DataFolderError, StorageError
 from coord.storage.offline import stopped_backup
+from coord.storage.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
 from coord.wire.errors import Unimplemented
 
 
@@ -151,47 +156,96 @@ def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None
 @backup.command()
 @click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Print what it holds as JSON.")
-def check(file: Path, as_json: bool) -> None:  # noqa: FBT001 - click's way
+@click.option("--rehearse", is_flag=True, help="Restore it, too, into a folder that is removed.")
+def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
     """Read FILE to its end, and say whether it is whole and what it holds.
 
-    Of a folder that `coord backup --follow` keeps, say of which times it has every moment.
+    Of a folder that `coord backup --follow` keeps, say of which times it has every moment, and
+    name what is damaged or missing.
 
-    Exit status 1 when it is not whole.
+    --rehearse restores the newest state below TMPDIR or /var/tmp, opens it as a replica does, and
+    reads every znode. It asks no server. In a folder it notes the time, for the alert.
+
+    Exit status 1 when it is not whole, or the rehearsal fails.
     """
-    path = file
-    stretches: list[Stretch] = []
-    try:
-        if not file.is_dir():
-            summary = _checked(file)
-            told = [attrs.asdict(summary)]
-            lines = [f"{file} is whole: {described(summary)}"]
-        else:
-            stretches = stretches_in(file)
-            for path in sorted(file.glob("*.backup")):
-                _checked(path)
-            told = [attrs.asdict(each) for each in stretches]
-            lines = [f"{file} has every moment {_shown(each)}" for each in stretches]
-    except BackupError as error:
-        give_up(f"{path} is no whole backup: {error}", REFUSED)
-    except OSError as error:
-        give_up(f"{error.filename or file} cannot be read: {error.strerror}", REFUSED)
-    if not told:
-        give_up(f"{file} holds no backup", REFUSED)
-    if as_json:
-        print(json.dumps(told if file.is_dir() else told[0], indent=2))
-    else:
-        print("\n".join(lines))
-    if any(each.is_cut for each in stretches):
-        give_up(f"a log in {file} is damaged or missing, and others go on behind it", REFUSED)
+    ends: Ends = {
+        BackupError: (REFUSED, lambda error: f"{file} is no whole backup: {error}"),
+        (StorageError, NewerReleaseError): (REFUSED, lambda e: f"the rehearsal has failed: {e}"),
+        OSError: (REFUSED, lambda e: f"{e.filename or file} cannot be used: {e.strerror}"),
+    }
+    with explained(ends):
+        (_check_folder if file.is_dir() else _check_file)(file, as_json=as_json, rehearse=rehearse)
 
 
-def _checked(file: Path) -> BackupSummary:
-    """Read a backup to its end; raises BackupError."""
+def _check_file(file: Path, *, as_json: bool, rehearse: bool) -> None:
     opened_file = sys.stdin.buffer if str(file) == STANDARD else file.open("rb")
     with opened_file, progress("check") as advance:
-        for reading, _nodes, _rows in read(opened_file):
-            advance(reading.records, reading.summary.records)
-    return reading.summary
+        if rehearse:
+            summary = rehearse_file(opened_file, advance)
+        else:
+            for reading, _nodes, _rows in read(opened_file):
+                advance(reading.records, reading.summary.records)
+            summary = reading.summary
+    if as_json:
+        print(json.dumps(attrs.asdict(summary), indent=2))
+    else:
+        print(f"{file} is whole{', and was restored' if rehearse else ''}: {described(summary)}")
+
+
+def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
+    with progress("check") as advance:
+        found = ArchiveScrub(folder).look(0, advance)
+        stretches = stretches_in(folder, found)
+    if as_json:
+        print(json.dumps([_as_json(each) for each in stretches], indent=2))
+    else:
+        for each in stretches:
+            print(f"{folder} has every moment {_shown(each)}")
+    if not _tell_damage(found, stretches):
+        sys.exit(REFUSED)
+    if not stretches:
+        give_up(f"{folder} holds no backup", REFUSED)
+    said = sys.stderr if as_json else sys.stdout
+    if rehearse:
+        with progress("rehearsal") as advance:
+            print(
+                f"{folder} was restored: {described(rehearse_folder(folder, advance))}", file=said
+            )
+        try:
+            note_rehearsal(folder, int(time.time()))
+        except OSError as error:
+            _warn(f"the alert does not learn of it: {folder} cannot be written: {error.strerror}")
+    elif last_s := rehearsed_s(folder):
+        print(f"its restore was last rehearsed {shown_time(1000 * last_s)}", file=said)
+
+
+def _tell_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
+    """Name all that is wrong with a folder; return whether it is whole all the same."""
+    losses = {each.loss: each for each in stretches if each.loss is not None}
+    for loss, stretch in losses.items():
+        _warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")
+    is_whole = not losses
+    for damage in found:
+        if damage in losses:
+            continue
+        if damage.is_of_backup and damage.fault != MISSING:
+            is_whole = False
+            _warn(str(damage))
+        elif damage.is_torn_end:
+            _warn(f"{damage}, as when the follower was ended just then. That is no damage")
+        else:
+            _warn(f"{damage}. The times that are listed are whole without that")
+    return is_whole
+
+
+def _as_json(stretch: Stretch) -> dict[str, object]:
+    return {
+        "since": attrs.asdict(stretch.since),
+        "last": stretch.end.index,
+        "until_ms": stretch.until_ms,
+        "is_cut": stretch.loss is not None,
+        "damage": None if stretch.loss is None else str(stretch.loss),
+    }
 
 
 def _shown(stretch: Stretch) -> str:

@@ -2,17 +2,21 @@
 
 import sys
 import time
+from collections.abc import Sequence
 from typing import Final
 
 import attrs
 import trio
 
 from coord.cli.backup_file import copy, described
+from coord.cli.console import shown_time
 from coord.cli.servers import CONNECTED_WITHIN_S
 from coord.client import Client, ClientConfig, connect
 from coord.client.administration import log_entries
 from coord.client.parallel import for_each
-from coord.storage.archive import ArchiveWriter, GapError
+from coord.storage.archive import ArchiveWriter, GapError, Stretch, stretches_in
+from coord.storage.archive_files import Damage
+from coord.storage.archive_scrub import ArchiveScrub
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
@@ -23,6 +27,10 @@ GAPS_MELT_S: Final = 3600.0
 """Between two gaps in the log: what was kept between them goes, and not the oldest backup."""
 HOOK_EVERY_S: Final = 60.0
 """Between two runs of what copies the folder elsewhere."""
+SCRUB_PAUSE_S: Final = 2.0, 60.0
+"""The least and the most between two looks for damage."""
+SCRUB_SHARE: Final = 0.02
+"""Between those bounds the looks take this share of the time."""
 
 
 @attrs.frozen
@@ -51,10 +59,12 @@ class Following:
         """The last backup that was made because entries were missing, and when; 0: none."""
         self._due_s = trio.current_time() + self._wait_s()
         """When another backup is made."""
+        self._cut: list[Stretch] = []
+        """The stretches that damage has ended, until their entries are asked for again."""
 
     async def run(self) -> None:
         """Go on until an error ends it."""
-        tasks = [self._follow, self._keep_backups]
+        tasks = [self._follow, self._keep_backups, self._scrub]
         if self._habits.hook is not None:
             tasks.append(self._run_hook)
         await for_each(lambda task: task(), tasks)
@@ -62,7 +72,11 @@ class Following:
     async def _follow(self) -> None:
         """Add what is written, as soon as it is."""
         archive = self._archive
+        if archive.loss is not None:
+            _warn(f"{archive.loss}. The ensemble is asked for what that has cost")
         while True:
+            if self._cut:
+                await self._fetch_again()
             try:
                 reply = await log_entries(self._zk, archive.position.index)
                 archive.append(reply.ensemble, reply.entries)
@@ -74,6 +88,63 @@ class Following:
             else:
                 await trio.sleep(POLL_S)
 
+    async def _scrub(self) -> None:
+        """Look for damage while the ensemble still has the writes, and see that it is mended."""
+        scrub, is_first = ArchiveScrub(self._archive.folder), True
+        least_s, most_s = SCRUB_PAUSE_S
+        while True:
+            begun_s = trio.current_time()
+            found = await trio.to_thread.run_sync(scrub.look, begun_s, abandon_on_cancel=True)
+            pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
+            found = [each for each in found if not each.is_torn_end]
+            if found or is_first:  # only the entries tell of a lost log that had no receipt
+                await self._mend(found)
+            is_first = False
+            await trio.sleep(min(max(least_s, pause_s), most_s))
+
+    async def _mend(self, found: list[Damage]) -> None:
+        """Replace damaged backups, and find out which entries are to be fetched again."""
+        archive = self._archive
+        for damage in found:
+            _warn(str(damage))
+        newest = archive.newest.number if archive.newest else 0
+        spoiled = [
+            each
+            for each in found
+            if each.is_of_backup and (each.path.exists() or each.number >= newest)
+        ]
+        if spoiled:
+            await self._back_up(spoiled=spoiled)
+        stretches = await trio.to_thread.run_sync(
+            stretches_in, archive.folder, abandon_on_cancel=True
+        )
+        self._cut = [each for each in stretches if each.loss is not None]
+
+    async def _fetch_again(self) -> None:
+        """Go back to the oldest damage whose entries the ensemble still has."""
+        archive, cut, self._cut = self._archive, self._cut, []
+        for stretch in cut:
+            said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
+            if (entries := await self._entries_behind(stretch)) is None:
+                _warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
+            elif entries:
+                _warn(f"{said} is fetched again")
+                archive.go_on_at(stretch.end)
+                return
+        # Only a backup shows that nothing is hidden in the damage, or leads past it.
+        if archive.newest is not None and cut[-1].end.index >= archive.newest.position.index:
+            await self._back_up()
+
+    async def _entries_behind(self, stretch: Stretch) -> Sequence[bytes] | None:
+        """Return the first entries that follow a stretch; None: the ensemble has them no more."""
+        newest = self._archive.newest
+        if newest is None or newest.summary.ensemble != stretch.since.summary.ensemble:
+            return None
+        try:
+            return (await log_entries(self._zk, stretch.end.index)).entries
+        except BadArguments:
+            return None
+
     async def _bridge_gap(self) -> None:
         """Go on with another backup where entries are missing.
 
@@ -81,7 +152,7 @@ class Following:
         such backup takes the place of the one before, or soon there would be none from before.
         """
         (last, made_s), known = self._bridge, self._archive.newest
-        is_again = trio.current_time() - made_s < GAPS_MELT_S
+        is_again = trio.current_time() - made_s < GAPS_MELT_S and self._archive.is_in_place()
         await self._back_up(instead_of=last if is_again else 0)
         self._archive.go_on_after_newest()
         if known is not None and self._archive.newest is not None:
@@ -107,7 +178,7 @@ class Following:
             if trio.current_time() > self._due_s or archive.log_bytes > LOG_BYTES_MAX:
                 await self._back_up()
 
-    async def _back_up(self, instead_of: int = 0) -> None:
+    async def _back_up(self, instead_of: int = 0, spoiled: Sequence[Damage] = ()) -> None:
         async with self._copying:
             before = self._archive.newest
             await self._zk.sync("/")  # so that the backup has all entries that came before
@@ -116,6 +187,8 @@ class Following:
             # Of an ensemble that is no more, what was written last is wanted most.
             if instead_of and before and before.summary.ensemble == summary.ensemble:
                 self._archive.drop(instead_of)
+            for damage in spoiled:  # or they would count among those that are kept
+                self._archive.set_aside(damage)
             self._archive.keep(self._habits.keep)
             self._due_s = trio.current_time() + self._habits.every_s
             self._is_elsewhere = False
@@ -132,9 +205,13 @@ class Following:
             self._is_elsewhere = True
             done = await trio.run_process(hook, shell=True, check=False)
             if done.returncode:
-                print(f"coord: the hook ended with status {done.returncode}", file=sys.stderr)
+                _warn(f"the hook ended with status {done.returncode}")
                 self._is_elsewhere = False
             await trio.sleep(HOOK_EVERY_S)
+
+
+def _warn(sentence: str) -> None:
+    print(f"coord: {sentence}", file=sys.stderr, flush=True)
 
 
 async def followed(config: ClientConfig, archive: ArchiveWriter, habits: Habits) -> None:

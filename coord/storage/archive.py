@@ -1,13 +1,11 @@
 """A folder with backups of an ensemble and its log since: the state of every moment in between.
 
-    NUMBER.backup   a backup, as `backups` describes it
-    NUMBER.log      a line of text, `coord log 1`, then entries of the log, one after the other:
-                    length u32 | CRC-32 u32 | the entry, as `coord.consensus.log` has it
+`archive_files` describes its files.
 
 Rules
 
-1. A backup has its name only when it is whole. A log grows at its end; what is not whole there was
-   being written when the writer fell, and is passed over.
+1. A backup has its name only when it is whole. A log grows at its end, and no other byte of it is
+   ever changed: entries that damage has cost are fetched again, into a later log.
 2. Numbers rise with time, from the seconds since 1970 on: so a folder that was lost and is begun
    anew has other names than its copies elsewhere, and goes on behind them. What follows a backup is
    in the logs from its number on; they may begin with entries that it has already.
@@ -17,15 +15,12 @@ Rules
 
 import fcntl
 import os
-import re
 import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from struct import Struct
 from typing import BinaryIO, Final
-from zlib import crc32
 
 import attrs
 
@@ -40,16 +35,24 @@ from coord.consensus.log import (
     position_after,
 )
 from coord.operations.batch import time_of
-from coord.storage.backups import BackupError, BackupReader, BackupSummary, pieces_in
+from coord.storage.archive_files import (
+    MAGIC,
+    ArchiveFiles,
+    Damage,
+    KeptBackup,
+    framed,
+    kept_backup,
+    path_of,
+    write_backup_receipt,
+    write_log_receipt,
+)
 from coord.storage.environment import FOLDER_MODE, sync_folder, whole_file
 from coord.storage.errors import StorageError
 from coord.storage.folder import give_to_owner
 
-MAGIC: Final = b"coord log 1\n"
 FILE_BYTES: Final = 16 << 20
 """Then another log begins: what copies the folder elsewhere copies whole files."""
-_FRAME: Final = Struct("<II")
-_NAME: Final = re.compile(r"(\d{10})\.(backup|log)").fullmatch
+_NUMBER: Final = "[0-9]" * 10
 
 
 class ArchiveError(StorageError):
@@ -60,60 +63,83 @@ class GapError(ArchiveError):
     """Entries do not follow what is there: another backup has to come first."""
 
 
-@attrs.frozen
-class KeptBackup:
-    """A backup in the folder."""
-
-    number: int
-    """That of its name."""
-    summary: BackupSummary
-    """What it says of itself."""
-    position: LogPosition
-    """Its place in the log of the ensemble."""
-
-
 def backups_in(folder: Path) -> list[KeptBackup]:
-    """Return what backups there are, the oldest first; raises StorageError."""
-    return [_looked_at(number, path) for number, path in _numbered(folder, "backup")]
+    """Return the backups whose beginning is whole, the oldest first; raises OSError."""
+    return list(ArchiveFiles(folder).backups.values())
 
 
-def entries_after(folder: Path, backup: KeptBackup) -> Iterator[LogEntry]:
-    """Go through the entries that follow a backup, until there are no more or some are missing.
+class Trail:
+    """The entries that follow a backup, until there are no more or some are missing."""
 
-    What is missing in a log that was damaged may stand in a later one, whose writer has found that.
-    """
-    position, end = backup.position, _end_of(folder, backup)
-    for number, path in _numbered(folder, "log"):
-        if backup.number <= number <= end:
-            for entry, _end in _entries_in(path):
-                if entry.index > position.index:
-                    if not _is_next(position, entry):
-                        break
-                    position = position_after(entry)
-                    yield entry
+    def __init__(self, files: ArchiveFiles, backup: KeptBackup) -> None:
+        self._files = files
+        self._backup = backup
+        self.position = backup.position
+        """Behind the last entry so far."""
+        ensemble = backup.summary.ensemble
+        others = (number for number, place in files.places.items() if place[0] != ensemble)
+        self._end = min((each for each in others if each > backup.number), default=sys.maxsize)
+        """The backup with which another ensemble has taken the place of this one. Its entries might
+        seem to follow: not all of them bear a chain that can be checked."""
+        self._behind: list[Damage] = []
+        """What is wrong behind the last entry so far: it may hide more of them."""
+        self._ahead: list[tuple[int, Damage]] = []
+        """The logs that go on behind missing entries, and why those are missing."""
 
+    def __iter__(self) -> Iterator[LogEntry]:
+        """Go through the logs, and again if a later one had what an earlier one waited for."""
+        numbers = [each for each in self._files.logs if self._backup.number <= each <= self._end]
+        while True:
+            self._behind, self._ahead, stuck_at = [], [], None
+            for number in numbers:
+                yield from self._entries_in(number)
+                if self._ahead and stuck_at is None:
+                    stuck_at = self.position
+            if stuck_at in (None, self.position):
+                return
 
-def _end_of(folder: Path, backup: KeptBackup) -> int:
-    """Return the number of the backup with which another ensemble has taken the place of this one.
+    def _entries_in(self, number: int) -> Iterator[LogEntry]:
+        for found in self._files.records(number):
+            if isinstance(found, Damage):
+                self._behind.append(found)
+                continue
+            entry = jute.decode_all(LogEntry, found)
+            if entry.index > self.position.index:
+                if not _is_next(self.position, entry):
+                    fault = "follows a log that is cut off or missing"
+                    unknown = Damage(self._files.path(number, "log"), fault)
+                    self._ahead.append((number, (*self._behind, unknown)[0]))
+                    return
+                self.position = position_after(entry)
+                yield entry
+            if entry.index == self.position.index:
+                self._behind.clear()
 
-    Its entries might seem to follow: not all of them bear a chain that can be checked.
-    """
-    for number, path in _numbered(folder, "backup"):
-        if number > backup.number:
-            with suppress(BackupError):
-                if _looked_at(number, path).summary.ensemble != backup.summary.ensemble:
-                    return number
-    return sys.maxsize
+    def loss(self) -> Damage | None:
+        """Return why the entries have ended too early, once they have; None: nothing is lost.
 
-
-def goes_on_behind(folder: Path, index: int, first: int, end: int) -> bool:
-    """Whether logs with numbers from `first` to below `end` have entries behind this one."""
-    return any(
-        entry.index > index
-        for number, path in _numbered(folder, "log")
-        if first <= number < end
-        for entry, _end in _entries_in(path)
-    )
+        A gap before a usable backup is no loss by itself: the follower was away.
+        """
+        files, ensemble = self._files, self._backup.summary.ensemble
+        passed = max(
+            number
+            for number, (of, index) in files.places.items()
+            if of == ensemble and index <= self.position.index and number < self._end
+        )
+        end = min((number for number in files.backups if number > passed), default=sys.maxsize)
+        # A backup that bridges a gap has an empty log. Where receipts do not tell a gap from a log
+        # that was cut off, entries in the log of the backup do.
+        last = end - 1 if end in files.receipts else end
+        causes = [
+            *(
+                each
+                for each in self._behind
+                if passed <= each.number < end and not each.is_torn_end
+            ),
+            *(each for number, each in files.unusable.items() if passed < number < end),
+            *(cause for number, cause in self._ahead if number <= last),
+        ]
+        return causes[0] if causes else None
 
 
 @attrs.frozen
@@ -122,33 +148,39 @@ class Stretch:
 
     since: KeptBackup
     """What it begins with."""
-    last: int
-    """The index of its last entry."""
+    end: LogPosition
+    """Behind its last entry."""
     until_ms: int
     """When the last of it was written."""
-    is_cut: bool = False
-    """Whether logs go on behind it: one in between is damaged or missing."""
+    loss: Damage | None
+    """Why it ends too early; None: it does not."""
 
 
-def stretches_in(folder: Path) -> list[Stretch]:
-    """Return the times of which every moment is kept, the oldest first; raises StorageError."""
+def stretches_in(folder: Path, known: Sequence[Damage] = ()) -> list[Stretch]:
+    """Return the times of which every moment is kept, the oldest first; raises OSError.
+
+    known: damage that was found by reading files.
+    """
+    while True:
+        files = ArchiveFiles(folder, known)
+        found = _stretches_of(files)
+        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # or old files have just gone
+            return found
+
+
+def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
     found: list[Stretch] = []
     ensemble, last = "", 0
-    for backup in backups_in(folder):
+    for backup in files.backups.values():
         if backup.summary.ensemble == ensemble and backup.position.index <= last:
             continue  # it is of a moment that the stretch before has
-        ensemble = backup.summary.ensemble
-        last, until_ms = backup.position.index, backup.summary.taken_ms
-        for entry in entries_after(folder, backup):
-            last = entry.index
+        trail, until_ms = Trail(files, backup), backup.summary.taken_ms
+        for entry in trail:
             if entry.kind == EntryKind.OPERATIONS:
                 until_ms = time_of(entry.payload)  # not the latest: a clock may have been ahead
-        found.append(Stretch(backup, last, until_ms))
-    ends = [*(later.since.number for later in found[1:]), sys.maxsize]
-    return [
-        attrs.evolve(each, is_cut=goes_on_behind(folder, each.last, each.since.number, end))
-        for each, end in zip(found, ends, strict=False)  # a folder may hold nothing
-    ]
+        ensemble, last = backup.summary.ensemble, trail.position.index
+        found.append(Stretch(backup, trail.position, until_ms, trail.loss()))
+    return found
 
 
 def _is_next(position: LogPosition, entry: LogEntry) -> bool:
@@ -156,39 +188,6 @@ def _is_next(position: LogPosition, entry: LogEntry) -> bool:
         return False
     # The others may have lost the key, and their chains are of what they were.
     return entry.kind != EntryKind.OPERATIONS or follows(position.chain, entry)
-
-
-def _looked_at(number: int, path: Path) -> KeptBackup:
-    """Read the beginning of a backup, which says what it is."""
-    reading = BackupReader()
-    with path.open("rb") as file:
-        pieces = pieces_in(file)
-        try:
-            for _ in range(2):
-                reading.take(next(pieces, b""))
-        except StorageError as error:
-            raise BackupError(f"{path}: {error}") from None
-    return KeptBackup(number, reading.summary, reading.checkpoint.position)
-
-
-def _numbered(folder: Path, kind: str) -> list[tuple[int, Path]]:
-    """Return the files of a kind, with their numbers, ascending."""
-    found = ((_NAME(path.name), path) for path in folder.iterdir())
-    return sorted((int(name[1]), path) for name, path in found if name and name[2] == kind)
-
-
-def _entries_in(path: Path) -> Iterator[tuple[LogEntry, int]]:
-    """Go through the whole entries of a log; with each, where it ends."""
-    with path.open("rb") as file:
-        if file.readline(len(MAGIC)) != MAGIC:
-            return
-        while len(head := file.read(_FRAME.size)) == _FRAME.size:
-            length, checksum = _FRAME.unpack(head)
-            data = file.read(length)
-            # A power cut may leave zeros in place of what was written last: no data, and their sum.
-            if not data or len(data) < length or crc32(data) != checksum:
-                return
-            yield jute.decode_all(LogEntry, data), file.tell()
 
 
 class ArchiveWriter:
@@ -208,14 +207,20 @@ class ArchiveWriter:
         """So much of the log has come since."""
         for unfinished in folder.glob(".*.backup.*"):
             unfinished.unlink()
-        for number, path in _numbered(folder, "backup"):
-            with suppress(BackupError):  # a damaged one is no reason to lose what is written now
-                self.newest = _looked_at(number, path)
-        if self.newest is not None:
-            self.position = self.newest.position
-            for entry in entries_after(folder, self.newest):
-                self.position = position_after(entry)
-                self.log_bytes += len(entry.payload)
+        files = ArchiveFiles(folder)
+        for number, known_size in files.logs.items():  # the writer before this one has ended
+            log = files.path(number, "log")
+            if log.exists() and (size := log.stat().st_size) > known_size:
+                write_log_receipt(log, size)
+        self.loss: Damage | None = None
+        """What has cost entries behind `position`, as the folder was found."""
+        if files.backups:  # a damaged one is no reason to lose what is written now
+            self.newest = files.backups[max(files.backups)]
+            trail = Trail(files, self.newest)
+            self.log_bytes = sum(len(entry.payload) for entry in trail)
+            self.position, self.loss = trail.position, trail.loss()
+        elif files.unusable:
+            self.loss = files.unusable[max(files.unusable)]
 
     def append(self, ensemble: int, entries: Sequence[bytes]) -> None:
         """Add entries of an ensemble durably; raises GapError when they do not follow.
@@ -225,7 +230,7 @@ class ArchiveWriter:
         newest = self.newest
         if newest is None or (ensemble and shown_number(ensemble) != newest.summary.ensemble):
             raise GapError("there is no backup of this ensemble")
-        if not self._is_in_place():
+        if not self.is_in_place():
             raise GapError("the log was removed or cut off while it was written")
         if not entries:
             return
@@ -235,7 +240,7 @@ class ArchiveWriter:
             if not _is_next(position, entry):
                 raise GapError(f"entry {entry.index} does not follow what is kept")
             position = position_after(entry)
-            parts.append(_FRAME.pack(len(data), crc32(data)) + data)
+            parts.append(framed(data))
         file = self._file or self._begin_log()
         file.write(b"".join(parts))
         file.flush()
@@ -250,59 +255,71 @@ class ArchiveWriter:
         """Write a backup, which is newer than all entries so far."""
         self._end_log()
         number = self._next_number()
-        path = self.folder / f"{number:010}.backup"
+        path = path_of(self.folder, number, "backup")
         with whole_file(path, is_large=True) as file:
             # What comes meanwhile follows it, too.
             self._begin_log(number)
             self.log_bytes = 0
             yield file
+        before, self.newest = self.newest, kept_backup(path)
+        write_backup_receipt(self.folder, self.newest)
         give_to_owner(self.folder)
-        before, self.newest = self.newest, _looked_at(number, path)
         if before is not None and before.summary.ensemble != self.newest.summary.ensemble:
             self.go_on_after_newest()
 
     def go_on_after_newest(self) -> None:
         """Let the next entries be those behind the newest backup: some before it are missing."""
         assert self.newest is not None, "it was made"
+        self.go_on_at(self.newest.position)
+
+    def go_on_at(self, position: LogPosition) -> None:
+        """Let the next entries be those behind a position, in another log."""
         self._end_log()
-        self.position = self.newest.position
+        self.position = position
+
+    def set_aside(self, backup: Damage) -> None:
+        """Give a damaged backup a name that no reader takes; it is removed with its log."""
+        with suppress(FileNotFoundError):
+            backup.path.rename(f"{backup.path}.damaged")
 
     def keep(self, count: int) -> None:
-        """Remove what only backups older than the newest ones need."""
-        self._remove(0, _numbered(self.folder, "backup")[-count:][0][0])
+        """Remove what only backups older than the newest usable ones need."""
+        self._remove(0, backups_in(self.folder)[-count:][0].number)
 
     def drop(self, number: int) -> None:
         """Remove a backup that is not the newest, and the log up to the next one."""
-        backups = [each for each, _path in _numbered(self.folder, "backup")]
-        self._remove(number, min(each for each in backups if each > number))
+        self._remove(number, min(b.number for b in backups_in(self.folder) if b.number > number))
 
     def _remove(self, first: int, end: int) -> None:
         """Remove the files from a number to below another."""
-        for kind in ("log", "backup"):  # a log alone would look as if one before it was missing
-            for number, path in _numbered(self.folder, kind):
-                if first <= number < end:
+        # Receipts go first, and a log alone would look as if one before it was missing.
+        for kind in ("log.has-*", "backup.of-*", "log", "backup", "backup.damaged"):
+            for path in sorted(self.folder.glob(f"{_NUMBER}.{kind}")):
+                if first <= int(path.name[:10]) < end:
                     path.unlink()
 
     def close(self) -> None:
         """Let another one add to it."""
-        self._end_log()
+        if self._file is not None:
+            self._file.close()
         os.close(self._lock)
 
     def _next_number(self) -> int:
-        files = _numbered(self.folder, "backup") + _numbered(self.folder, "log")
-        return max((number for number, _path in files), default=int(time.time())) + 1
+        return max(ArchiveFiles(self.folder).logs, default=int(time.time())) + 1
 
     def _begin_log(self, number: int = 0) -> BinaryIO:
-        path = self.folder / f"{number or self._next_number():010}.log"
+        path = path_of(self.folder, number or self._next_number(), "log")
         self._file = path.open("xb")
         path.chmod(0o600)
         self._file.write(MAGIC)
         self._file.flush()
-        give_to_owner(self.folder)
+        os.fsync(self._file.fileno())
         sync_folder(self.folder)
+        write_log_receipt(path, len(MAGIC))
+        give_to_owner(self.folder)
         return self._file
 
-    def _is_in_place(self) -> bool:
+    def is_in_place(self) -> bool:
         """Whether what was written can be read: others take it for a log of events, and rotate it.
 
         They remove it, give it another name, put an empty one in its place, or make it empty.
@@ -313,6 +330,7 @@ class ArchiveWriter:
 
     def _end_log(self) -> None:
         if self._file is not None:
+            write_log_receipt(Path(self._file.name), self._file.tell())
             self._file.close()
             self._file = None
 

@@ -1,7 +1,8 @@
 """The state of a moment that an archive covers: a backup, and entries of the log up to there."""
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import UTC, datetime
 from itertools import chain, takewhile
 from pathlib import Path
 from typing import Final
@@ -11,15 +12,11 @@ import attrs
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch
 from coord.operations.machine import StateMachine
-from coord.storage.archive import (
-    ArchiveError,
-    KeptBackup,
-    backups_in,
-    entries_after,
-    goes_on_behind,
-)
-from coord.storage.backups import shown_digest
+from coord.storage.archive import ArchiveError, Trail
+from coord.storage.archive_files import ArchiveFiles, Damage, KeptBackup, no_whole_backup
+from coord.storage.backups import BackupError, BackupSummary, shown_digest
 from coord.storage.catch_up import AppliedState, operations_in
+from coord.storage.founding import NewEnsemble, restore
 from coord.storage.tree import TreeStore
 
 FLUSHED_BYTES: Final = 64 << 20
@@ -32,6 +29,22 @@ WRONG_CLOCK: Final = (
     "a clock of the ensemble was wrong around that time: name the last write that is wanted with"
     " --zxid"
 )
+
+
+class LossError(ArchiveError):
+    """Damage stands between the folder and the wanted state."""
+
+    def __init__(self, damage: Damage, reached: BackupSummary | None = None) -> None:
+        """`reached` is the last good state before the damage, if there is one."""
+        way_out = ""
+        if reached is not None:
+            moment = datetime.fromtimestamp(reached.taken_ms // 1000, UTC)
+            way_out = (
+                f". The last good moment is {moment:%Y-%m-%d %H:%M:%S} UTC: restore it with --zxid"
+                f" 0x{reached.zxid:x}"
+            )
+        super().__init__(f"{damage}{way_out}")
+        self.damage = damage
 
 
 @attrs.frozen
@@ -54,13 +67,21 @@ class WantedState:
 class Replay:
     """The way to one moment."""
 
-    def __init__(self, folder: Path, moment: WantedState) -> None:
-        """Choose the backup to begin with; raises StorageError when all are newer."""
+    def __init__(self, folder: Path, moment: WantedState, known: Iterable[Damage] = ()) -> None:
+        """Choose the backup to begin with; raises StorageError when all are newer or damaged.
+
+        known: damage that was found by reading files.
+        """
         self._folder = folder
         self._moment = moment
-        backups = backups_in(folder)
+        self._files = files = ArchiveFiles(folder, known)
+        backups = list(files.backups.values())
         older = [backup for backup in backups if moment.has(backup)]
         if not older:
+            first = min(files.backups, default=sys.maxsize)
+            for number, damage in files.unusable.items():
+                if number < first:
+                    raise LossError(damage)
             lack = (
                 "has no state that is so old: see `coord backup check`"
                 if backups
@@ -68,12 +89,15 @@ class Replay:
             )
             raise ArchiveError(f"{folder} {lack}")
         self._backup = self._first_of(older)
-        self.path = folder / f"{self._backup.number:010}.backup"
+        self.path = files.path(self._backup.number, "backup")
         """The file of that backup."""
         number, ensemble = self._backup.number, self._backup.summary.ensemble
         following = next((each for each in backups if each.number > number), None)
-        self._end = following.number if following else sys.maxsize
-        """What belongs to that backup has smaller numbers."""
+        self.passed_over = [each for each in files.unusable.values() if each.number > number]
+        """Newer backups that are damaged or missing."""
+        self.is_at_end = False
+        """Whether the state, once it is reached, is the last that the folder has."""
+        self._is_last = following is None
         # What another ensemble wrote does not follow: this one had come to its end.
         is_same = following is not None and following.summary.ensemble == ensemble
         self._next = following if is_same else None
@@ -93,7 +117,7 @@ class Replay:
         zxid, newest = self._moment.zxid, {each.summary.ensemble: each for each in older}
         if zxid is None or self._moment.time_ms is not None or len(newest) == 1:
             return older[-1]
-        reached = [(_last_zxid(self._folder, each), each) for each in newest.values()]
+        reached = [(_last_zxid(self._files, each), each) for each in newest.values()]
         if sum(last >= zxid for last, _backup in reached) > 1:
             raise ArchiveError(
                 f"{self._folder} has an operation 0x{zxid:x} of more than one ensemble: name with"
@@ -105,7 +129,8 @@ class Replay:
         """Apply what follows the backup; raises ArchiveError when the moment is not reached."""
         state = AppliedState(tree)
         machine, latest_ms = state.machine, 0
-        entries = entries_after(self._folder, self._backup)
+        trail = Trail(self._files, self._backup)
+        entries = iter(trail)
         for entry in entries:
             if self._is_past(machine, entry):
                 if self._moment.zxid is None:
@@ -116,9 +141,13 @@ class Replay:
             if tree.overlay_bytes > FLUSHED_BYTES:
                 state.flush()
         else:
-            self._require_end(machine, state.point.index)
+            self._require_end(machine, trail)
+            self.is_at_end = self._is_last
         state.flush()
-        self.summary = attrs.evolve(
+        self.summary = self._summary_of(machine)
+
+    def _summary_of(self, machine: StateMachine) -> BackupSummary:
+        return attrs.evolve(
             self.summary,
             zxid=machine.zxid,
             digest=shown_digest(machine.digest),
@@ -140,7 +169,7 @@ class Replay:
         if before.summary.ensemble != self.summary.ensemble:
             return
         later_ms = max(wanted_ms, self.summary.taken_ms + CLOCKS_APART_MS)
-        for entry in entries_after(self._folder, before):
+        for entry in Trail(self._files, before):
             if entry.index > self._backup.position.index:
                 return
             time_ms = batch.time_of(entry.payload) if entry.kind == EntryKind.OPERATIONS else 0
@@ -165,24 +194,43 @@ class Replay:
                 f"{WRONG_CLOCK}; the one after 0x{machine.zxid:x} bears a later time"
             )
 
-    def _require_end(self, machine: StateMachine, index: int) -> None:
+    def _require_end(self, machine: StateMachine, trail: Trail) -> None:
         """Raise ArchiveError unless the moment is where the entries end."""
         zxid = self._moment.zxid
-        if zxid is not None:
-            if machine.zxid < zxid:
-                raise ArchiveError(
-                    f"{self._folder} does not know what came between 0x{machine.zxid:x} and"
-                    f" 0x{zxid:x}"
-                )
+        if zxid is not None and machine.zxid >= zxid:
             return
-        is_gap = self._next is not None and self._next.position.index > index
+        if (loss := trail.loss()) is not None:
+            raise LossError(loss, self._summary_of(machine))
+        if zxid is not None:
+            raise ArchiveError(
+                f"{self._folder} does not know what came between 0x{machine.zxid:x} and 0x{zxid:x}"
+            )
+        is_gap = self._next is not None and self._next.position.index > trail.position.index
         if self._moment.time_ms is not None and is_gap:
             raise ArchiveError(f"{self._folder} does not know what was written just before then")
-        if goes_on_behind(self._folder, index, self._backup.number, self._end):
-            raise ArchiveError(
-                f"a log in {self._folder} is damaged or missing, and others go on behind it: the"
-                f" state before that is restored with --zxid 0x{machine.zxid:x}"
-            )
+
+
+def restore_moment(
+    folder: Path,
+    moment: WantedState,
+    data: Path,
+    founding: NewEnsemble,
+    progress: Callable[[int, BackupSummary], None],
+) -> Replay:
+    """Found an ensemble in `data` with a moment of a folder; raises StorageError and OSError.
+
+    Where a backup is damaged, the one before it is taken, with the log since.
+    """
+    known: list[Damage] = []
+    while True:
+        replay = Replay(folder, moment, known)
+        try:
+            with replay.path.open("rb") as file:
+                restore(data, file, founding, progress, replay.bring_forward)
+        except BackupError as error:
+            known.append(no_whole_backup(replay.path, error))
+        else:
+            return replay
 
 
 def _go_back(times: Sequence[int], near_ms: int) -> bool:
@@ -195,13 +243,13 @@ def _go_back(times: Sequence[int], near_ms: int) -> bool:
     return False
 
 
-def _last_zxid(folder: Path, backup: KeptBackup) -> int:
+def _last_zxid(files: ArchiveFiles, backup: KeptBackup) -> int:
     """Return up to which operation a backup can be brought forward, or a little more.
 
     What an origin has sent twice counts once; only who applies all of it knows that.
     """
     zxid = backup.summary.zxid
-    for entry in entries_after(folder, backup):
+    for entry in Trail(files, backup):
         if entry.kind == EntryKind.OPERATIONS:
             zxid += operations_in(entry.payload)
         elif entry.kind == EntryKind.CONFIGURATION:

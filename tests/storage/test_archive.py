@@ -14,7 +14,7 @@ from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
 from coord.storage.archive import ArchiveError, ArchiveWriter, GapError, backups_in, stretches_in
-from coord.storage.backups import Backup, BackupError, without_key
+from coord.storage.backups import Backup, without_key
 from coord.storage.founding import NewEnsemble, restore
 from coord.storage.replay import Replay, WantedState
 from coord.storage.storage import Storage
@@ -208,7 +208,8 @@ def test_only_so_many_backups_are_kept_with_the_log_since_the_oldest(followed):
     numbers = [backup.number for backup in backups_in(followed.archive.folder)]
     assert len(numbers) == 2
     names = {path.name for path in followed.archive.folder.iterdir()}
-    assert names == {f"{number:010}.{kind}" for number in numbers for kind in ("backup", "log")}
+    assert {int(name[:10]) for name in names} == set(numbers)
+    assert len(names) == 8, "two backups, their logs, and a receipt of each"
     assert followed.at(zxid=followed.replica.server.machine.zxid - 1) == "7"
 
 
@@ -266,8 +267,7 @@ def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
     followed.fall()
     followed.replica.run("wait 1000; set /a 6")
     followed.add_log()
-    with pytest.raises(BackupError, match=damaged.name):
-        followed.at()
+    assert followed.at() == "6"
     damaged.unlink()
     assert followed.at() == "6"
 
@@ -286,7 +286,7 @@ def test_a_log_that_is_damaged_before_others_is_told_and_mended_by_the_writer(fo
             followed.at(**moment)
     check = partial(CliRunner().invoke, backup, ["check", str(followed.archive.folder)])
     assert check().exit_code == 1
-    assert "others go on behind it" in check().output
+    assert f"{log} is damaged at byte" in check().output
     followed.fall()
     followed.add_log()
     assert followed.at() == "6"

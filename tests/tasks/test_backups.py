@@ -1,14 +1,19 @@
 """Backups of a tree that is served: who may take one, and whose turn it is."""
 
+from contextlib import asynccontextmanager, closing
+
 import attrs
 import pytest
 import trio
+from click.testing import CliRunner
 
 from coord import jute
+from coord.cli import following
+from coord.cli.backup import backup
 from coord.cli.following import Following, Habits
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogEntry, LogPosition
-from coord.storage.archive import ArchiveWriter, backups_in
+from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
 from coord.storage.catch_up import flush_all
 from coord.tasks.backups import FLUSHED_WITHIN_S, IDLE_S, LiveBackups
@@ -260,3 +265,108 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
     archive.close()
     first, *between, last = (backup.number for backup in backups_in(archive.folder))
     assert (last - first, len(between)) == (8, ensembles - 1)
+
+
+class Mending:
+    """A follower whose folder has a backup and ten writes; then something happens to its files."""
+
+    def __init__(self, replica, folder):
+        self.replica, self.folder = replica, folder
+        replica.run("auth digest super:test")
+
+    @asynccontextmanager
+    async def following(self):
+        with closing(ArchiveWriter(self.folder)) as archive:
+            async with trio.open_nursery() as nursery:
+                habits = Habits(every_s=1e9, keep=7, hook=None)
+                nursery.start_soon(Following(FlushingClient(self.replica), archive, habits).run)
+                await self.until(lambda: archive.newest)
+                yield archive
+                nursery.cancel_scope.cancel()
+
+    async def write(self, archive):
+        for value in range(10):
+            self.replica.run(f"set /secret {value}")
+        await self.until(lambda: archive.position.index == self.replica.storage.log.last_index)
+
+    async def until(self, is_so):
+        with trio.fail_after(20):
+            while not is_so():  # noqa: ASYNC110 - files tell no event
+                await trio.sleep(0.01)
+
+    def check(self):
+        return CliRunner().invoke(backup, ["check", str(self.folder)])
+
+    def has_every_write(self):
+        last = self.replica.storage.log.last_index
+        ends = [(each.end.index, each.loss) for each in stretches_in(self.folder)]
+        return ends == [(last, None)] and self.check().exit_code == 0
+
+
+class FlushingClient(NearClient):
+    async def sync(self, path):
+        self._replica.flush()
+
+
+@pytest.fixture
+def mending(guarded, tmp_path, monkeypatch):
+    monkeypatch.setattr(following, "POLL_S", 0.01)
+    monkeypatch.setattr(following, "SCRUB_PAUSE_S", (0.01, 0.01))
+    return Mending(guarded, tmp_path / "kept")
+
+
+def spoil(path, at):
+    with path.open("r+b") as file:
+        file.seek(at)
+        file.write(b"?")
+
+
+HARMS = {
+    "the middle of a log": lambda log, _: spoil(log, log.stat().st_size // 2),
+    "its last record": lambda log, _: spoil(log, log.stat().st_size - 1),
+    "a log emptied": lambda log, _: log.write_bytes(b""),
+    "a log removed": lambda log, _: log.unlink(),
+    "the only backup": lambda _, kept: spoil(kept, kept.stat().st_size - 40),
+    "the only backup removed": lambda _, kept: kept.unlink(),
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("is_running", [True, False])
+async def test_a_follower_names_damage_and_makes_the_folder_whole(
+    mending, harm, is_running, capsys
+):
+    said = []
+
+    def is_named_and_mended():
+        said.append(capsys.readouterr().err)
+        return f"coord: {mending.folder}/" in "".join(said) and mending.has_every_write()
+
+    def do_harm():
+        HARMS[harm](max(mending.folder.glob("*.log")), max(mending.folder.glob("*.backup")))
+        assert not mending.has_every_write()
+
+    async with mending.following() as archive:
+        await mending.write(archive)
+        if is_running:
+            do_harm()
+            await mending.until(is_named_and_mended)
+    if not is_running:
+        do_harm()
+        async with mending.following():
+            await mending.until(is_named_and_mended)
+
+
+async def test_writes_that_the_ensemble_lacks_too_are_named_and_their_log_is_kept(mending, capsys):
+    async with mending.following() as archive:
+        await mending.write(archive)
+        mending.replica.flush()
+        mending.replica.storage.log.write([], trim_to=archive.position.index)
+        spoil(log := max(mending.folder.glob("*.log")), 100)
+        damaged = log.read_bytes()
+        await mending.until(lambda: len(backups_in(mending.folder)) == 2)
+        await mending.write(archive)
+    assert "the ensemble lacks it" in capsys.readouterr().err
+    assert log.read_bytes().startswith(damaged)
+    assert [each.loss is None for each in stretches_in(mending.folder)] == [False, True]
+    assert mending.check().exit_code == 1

@@ -1,0 +1,72 @@
+"""A restore that is only tried: into a scratch folder, which is then opened as by a replica.
+
+An empty file in an archive, `SECONDS.rehearsed`, says when its last good rehearsal was. The
+follower tells that time to the ensemble, whose metrics the alert reads.
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.operations.machine import StateMachine
+from coord.state.tree import recompute_digest
+from coord.storage.backups import BackupSummary
+from coord.storage.catch_up import finish_flush
+from coord.storage.errors import DamagedTree
+from coord.storage.founding import NewEnsemble, restore
+from coord.storage.replay import WantedState, restore_moment
+from coord.storage.scratch import scratch_folder
+from coord.storage.storage import Storage
+
+SCRATCH: Final = "/var/tmp"
+"""Where TMPDIR names no place: /tmp is often memory."""
+_ALONE: Final = NewEnsemble(
+    1, (EnsembleMember(1, 0, MemberRole.VOTER, "localhost:2888", "localhost:2181"),), None
+)
+"""Nothing is started, so nobody listens there."""
+_NOTES: Final = "[0-9]" * 10 + ".rehearsed"
+
+Advance = Callable[[int, int], None]
+"""Is told how many of how many records are restored."""
+
+
+def rehearse_file(file: BinaryIO, advance: Advance) -> BackupSummary:
+    """Rehearse the restore of a backup; raises what `restore` does."""
+    with _data_folder() as data:
+        return restore(data, file, _ALONE, lambda done, told: advance(done, told.records))
+
+
+def rehearse_folder(folder: Path, advance: Advance) -> BackupSummary:
+    """Rehearse the restore of the newest state in an archive; raises what `restore` does."""
+    with _data_folder() as data:
+        return restore_moment(
+            folder, WantedState(), data, _ALONE, lambda done, told: advance(done, told.records)
+        ).summary
+
+
+@contextmanager
+def _data_folder() -> Iterator[Path]:
+    """Give a folder to restore into; afterwards reach each znode from the root, and remove all."""
+    with scratch_folder("coord-rehearsal-", Path(os.environ.get("TMPDIR") or SCRATCH)) as scratch:
+        yield scratch / "data"
+        with closing(Storage.open(scratch / "data", _ALONE.replica)) as storage:
+            finish_flush(storage.tree)
+            if recompute_digest(storage.tree) != StateMachine(storage.tree).digest:
+                raise DamagedTree("the restored znodes do not have the digest that they should")
+
+
+def note_rehearsal(folder: Path, now_s: int) -> None:
+    """Note in an archive that its rehearsal was good; raises OSError."""
+    note = folder / f"{now_s:010}.rehearsed"
+    note.touch(0o600)
+    for earlier in folder.glob(_NOTES):
+        if earlier != note:
+            earlier.unlink(missing_ok=True)
+
+
+def rehearsed_s(folder: Path) -> int:
+    """Return when the last good rehearsal of an archive was, in seconds since 1970; 0: never."""
+    return max((int(note.stem) for note in folder.glob(_NOTES)), default=0)
