@@ -69,8 +69,12 @@ class ZooCfg:
 
         `flags`: see `java_flags`. As in ZooKeeper, the last one counts, and the file overrides it.
         """
-        flagged = dict(_DIGEST_FLAG.findall(flags))
+        flagged = dict(_DIGEST_FLAG.findall(os.path.expandvars(flags)))
         given = _Given(flagged | dict(_properties(text)))
+        if "$" in given.left.get(_DIGEST_ALG, ""):  # a script's own variable
+            given.left[
+                f"{_DIGEST_ALG}={given.take(_DIGEST_ALG)} (write its value into this file)"
+            ] = ""
         if "dynamicConfigFile" in given.left:
             dynamic = read_text(located(given.take("dynamicConfigFile")))
             given.left |= dict(_properties(dynamic))

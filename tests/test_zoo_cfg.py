@@ -154,6 +154,17 @@ def test_the_digest_algorithm_is_found_where_zookeeper_finds_it(
     assert read(f"{CLASSIC}{line}\n").digest_algorithms == (algorithm,)
 
 
+def test_an_algorithm_that_only_running_a_script_would_tell_is_warned_of(read, tmp_path, caplog):
+    (tmp_path / "java.env").write_text(f"JVMFLAGS={FLAG}=$CHOSEN")
+    assert read(CLASSIC).digest_algorithms == ()
+    assert "digestAlg=$CHOSEN (write its value into this file)" in caplog.text
+
+
+def test_a_super_user_may_be_named_for_one_server(read):
+    user = f"digest:super:{'a' * 27}="
+    assert read(f"{CLASSIC}super_users={user}").super_users == (user,)
+
+
 def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
     members = tmp_path / "zoo.cfg.dynamic"
     members.write_text("server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2181\nversion=0\n")

@@ -96,7 +96,8 @@ def _ends(file: str, hosts: str) -> Ends:
     )
     no_super = (
         "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
-        " `coord settings` says whether there is one"
+        " `coord settings` says whether there is one. If the password is lost, see"
+        ' "A forgotten super password" in operations.md'
     )
     stuck = (
         "the server that was asked has no state to hand out: `coord status` says what it lacks; try"
