@@ -10,6 +10,7 @@ import os
 import random
 import socket
 import ssl
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -59,7 +60,8 @@ def service_of(host: str) -> "SrvRecords | None":
     try:
         from coord.client.services import SrvRecords
     except ImportError as error:
-        fault = f"hosts: to look up {host} takes dnspython: pip install 'coord[srv]'"
+        install = f"{sys.executable} -m pip install 'coord[srv]'"
+        fault = f"hosts: to look up {host} takes dnspython: {install}"
         raise ClientConfigError([fault]) from error
     return SrvRecords(host)
 

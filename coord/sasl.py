@@ -19,6 +19,7 @@ Source: RFC 4752.
 
 import hmac
 import secrets
+import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -144,7 +145,9 @@ def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
     try:
         import gssapi
     except ImportError:
-        raise KeytabError("it needs what is not installed: pip install gssapi") from None
+        raise KeytabError(
+            f"it needs what is not installed: {sys.executable} -m pip install gssapi"
+        ) from None
     # Who replays a ticket cannot seal what comes after it: so none is written down.
     store = {"keytab": str(keytab), "rcache": "none:"}
     try:
