@@ -109,8 +109,8 @@ class Client(Operations):
 
     data: tells others who holds it.
     layout: how its znode is named. In our own layout it contends with kazoo's and Curator's, too,
-        in another one with that library's alone; "zk" is go-zookeeper. ValueError where that one
-        has no such recipe.
+        and go-zookeeper's Lock fails beside it; in another one with that library's alone; "zk" is
+        go-zookeeper. ValueError where that one has no such recipe.
     prove: which replies prove the hold, if not those that `connect` was told.
     """
 

@@ -56,6 +56,11 @@ class Waiter:
         self._raised = trio.Event()
         self._raised.set()
 
+    @property
+    def is_raised(self) -> bool:
+        """Whether there may be a change."""
+        return self._raised.is_set()
+
     def raise_flag(self) -> None:
         """Say that there may be a change."""
         self._raised.set()

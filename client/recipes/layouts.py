@@ -20,6 +20,9 @@ been seen comes too late, and no path is known to be ours alone, for nothing kee
 One name for all is none: before the number our programs want a dash after the session, kazoo
 `__lock__`, and Curator `lock-`.
 
+kazoo passes over names that it does not know, and Curator sorts them by the whole name. The Lock of
+go-zookeeper fails on them: it is kept out, and `client.recipes.strays` deletes what it leaves.
+
 As in kazoo, `lock` of the kazoo layout does not see those who read: beside readers it takes a
 `write_lock`. In our own layout the two are the same.
 """
@@ -74,6 +77,8 @@ class Layout:
     """Whether the servers shall delete the parent once the last contender has gone."""
     aliases: Mapping[Kind, tuple[str, ...]] = attrs.field(factory=dict)
     """The same of its other znodes, by which other libraries know it."""
+    sign: str = ""
+    """The hexadecimal digits with which its markers begin."""
 
     def parse(self, name: str) -> Contender | None:
         """Return the contender of this name; None for another znode, as an alias is."""
@@ -91,7 +96,7 @@ class Layout:
     def marker(self) -> str:
         """Return what no other name contains."""
         unique = uuid.uuid4()
-        return str(unique) if self.dashes else unique.hex
+        return self.sign + (str(unique) if self.dashes else unique.hex)[len(self.sign) :]
 
 
 BARE_KAZOO = re.compile("[0-9a-f]{32}")
@@ -137,7 +142,9 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     """Return our own layout with aliases, which end as the names of kazoo and of Curator do."""
     begin = "{marker}-{session:016x}"
     aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
-    return attrs.evolve(_COORD, aliases=aliases)
+    # Curator compares a name that it does not know with the numbers of the others. With a letter
+    # first it comes last; "00a..." would come before 0100000000, and each would wait for the other.
+    return attrs.evolve(_COORD, aliases=aliases, sign="c")
 
 
 _COORD_LOCK = _known_as({"write": ("__lock__", "-lock-")})
@@ -202,7 +209,22 @@ _ZK = Layout(
     {"lock-": "write", "__": "write"},
     dashes=False,
     container=False,
+    sign="c002d000",
 )
+
+_GO = re.compile(rf"_c_(?!{_ZK.sign})[0-9a-f]{{32}}-lock-\d{{10,}}")
+_UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
+
+
+def may_be_go(name: str) -> bool:
+    """Whether go-zookeeper may have made this znode; else the layout "zk" of an earlier release."""
+    return _GO.fullmatch(name) is not None
+
+
+def is_surely_go(name: str) -> bool:
+    """Whether go-zookeeper has made it: 63 of its 64 markers are no UUID, as all of ours are."""
+    return may_be_go(name) and _UUID4.match(name) is None
+
 
 _CURATOR_ANY = Layout(
     {},

@@ -57,6 +57,7 @@ from coord.client.recipes.layouts import Contender, Kind, Layout
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.recipes.lines import Lines, Turn
 from coord.client.recipes.multi import MultiFailed
+from coord.client.recipes.strays import Strays, Sweeping
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.standstill import watch_end
@@ -263,7 +264,7 @@ class Queue:
             session = await self._session()
             if not wait:
                 await self._look(session)
-            place = Place(session, Leftover(session, self.parent, self.layout.marker()))
+            place = Place(session, self._leftover(session))
             try:
                 await self._join(place)
                 await self._wait_for_turn(place, wait=wait)
@@ -278,6 +279,12 @@ class Queue:
                 raise
             return place
 
+    def _leftover(self, session: Session) -> Leftover:
+        if not self.layout.aliases:
+            return Leftover(session, self.parent, self.layout.marker())
+        changes = self.calls.watches.wait_for(self.parent, WatcherType.CHILDREN)
+        return Sweeping(session, self.parent, self.layout.marker(), changes=changes)
+
     async def _session(self) -> Session:
         if self.base is not None:
             return self.base.session
@@ -287,6 +294,9 @@ class Queue:
         """Raise WouldBlock when somebody is before us already."""
         with suppress(SessionExpired):  # who joins then finds out, and begins anew
             contenders = await self.contenders(session)
+            strays = Strays(self.calls, self.parent, session)
+            if self.layout.aliases and await strays.begin_with_mark(contenders):
+                return
             if self._blocker(contenders, Contender(_LAST, "", self.kind)) is not None:
                 raise self._would_block()
 
@@ -308,8 +318,12 @@ class Queue:
         return await create(self.calls, leftover, requests)
 
     async def _wait_for_turn(self, place: Place, *, wait: bool) -> None:
+        strays = Strays(self.calls, self.parent, place.session)
         while True:
-            names = await self._names(place.session)
+            if isinstance(place.leftover, Sweeping):
+                names = await place.leftover.look(self.calls)
+            else:
+                names = await self._names(place.session)
             if not place.names.issubset(names):
                 raise Displaced  # also without one alias: that library would let others pass us
             contenders = self._parse(names)
@@ -323,6 +337,11 @@ class Queue:
             before = self._blocker(contenders, ours)
             if before is None:
                 return
+            ahead = contenders[: contenders.index(before) + 1]
+            if self.layout.aliases and (found := await strays.among(ahead)):
+                if ahead[0].name in found and await strays.delete(ahead, found):
+                    continue
+                before = next((each for each in ahead[::-1] if each.name not in found), before)
             if not wait:
                 raise self._would_block()
             await self.wait_until_gone(f"{self.parent}/{before.name}", place.session)
@@ -731,9 +750,12 @@ async def holding(held: Held, nursery: trio.Nursery, janitor: Janitor) -> AsyncI
     """
     place, calls = held._place, held._calls  # noqa: SLF001
     error: Exception | None = None
+    patrolling = trio.CancelScope()
     try:
         calls.loop.hold(held, place.session)
         nursery.start_soon(watch_own_znode, held, held._watching)  # noqa: SLF001
+        if isinstance(place.leftover, Sweeping):
+            nursery.start_soon(place.leftover.patrol, calls, patrolling)
         try:
             with held._scope:  # noqa: SLF001
                 yield
@@ -743,6 +765,7 @@ async def holding(held: Held, nursery: trio.Nursery, janitor: Janitor) -> AsyncI
             held.lose(calls.loop.too_old())
     finally:
         held._watching.cancel()  # noqa: SLF001
+        patrolling.cancel()
         place.session.holds.discard(held)
         gone = await janitor.remove(place.leftover)
     if gone and place.leftover.was_missing:

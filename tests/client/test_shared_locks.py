@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import OpCode, WatcherType
 from tests.client.cancelling import ephemerals
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.waiting import contenders, is_taken, is_waited_for, until_quiet
@@ -66,9 +66,9 @@ async def test_a_reader_is_woken_by_nobody_but_the_writer_before_it(fake, zk, ot
             nursery.start_soon(room.stay, name, lock, seconds)
             await trio.sleep(0.1)
         ours = next(c for c in fake.connections if c.session.id == zk.session.id)
-        (watched,) = ours.watched()
+        (watched,) = ours.watched(WatcherType.DATA)
         await trio.sleep(10)
-        assert ours.watched() == {watched}
+        assert ours.watched(WatcherType.DATA) == {watched}
     assert room.came[-2:] == ["w", "r3"]
 
 

@@ -1,4 +1,4 @@
-"""Programs of the first release and today's exclude each other, on one path, at the same time."""
+"""Programs of each release and today's exclude each other, on one path, at the same time."""
 
 import sys
 
@@ -30,12 +30,13 @@ trio.run(main)
 """Holds what it reads until it reads on; ends with an empty line."""
 
 
-def test_one_of_both_is_inside_and_a_queue_is_shared(hosts, tmp_path):
-    if not has(FIRST_RELEASE):
-        pytest.skip(f"this clone has no history: {FIRST_RELEASE} is not in it")
+@pytest.mark.parametrize("revision", [FIRST_RELEASE, "f6cb2d55"])
+def test_one_of_both_is_inside_and_a_queue_is_shared(hosts, tmp_path, revision):
+    if not has(revision):
+        pytest.skip(f"this clone has no history: {revision} is not in it")
     program = [sys.executable, "-c", PROGRAM]
     with (
-        obedient(program, unpack(FIRST_RELEASE, tmp_path)) as release,
+        obedient(program, unpack(revision, tmp_path)) as release,
         client.blocking.connect(hosts) as zk,
     ):
         release(hosts)

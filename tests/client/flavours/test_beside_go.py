@@ -1,0 +1,59 @@
+"""The Lock of go-zookeeper and ours exclude each other on one path, where Go is installed."""
+
+import os
+import shutil
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.client.flavours.obedient import obedient
+from tests.client.flavours.test_beside_kazoo import is_taken
+from tests.client.waiting import until_contended
+
+GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
+"""Where the library is; Debian's is from 2018, and a later one may be put under the same name."""
+DONE = "<nil>"
+
+
+@pytest.fixture(scope="session")
+def program(tmp_path_factory):
+    if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
+        pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
+    built = str(tmp_path_factory.mktemp("go") / "contender")
+    command = ["go", "build", "-o", built, str(Path(__file__).with_name("contender.go"))]
+    subprocess.run(command, env=os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}, check=True)
+    return built
+
+
+@pytest.fixture
+def go(program, hosts):
+    servers, _, chroot = hosts.partition("/")
+    with obedient([program, servers.split(",")[0], f"/{chroot}/x"]) as tell:
+        yield tell
+
+
+@pytest.mark.parametrize("hold", ["lock", "read_lock", "lead"])
+def test_it_is_kept_out_of_our_own_layout_and_holds_nobody_up(zk, go, hold):
+    with getattr(zk, hold)("/x"):
+        assert "strconv.Atoi" in go("lock")
+    assert not is_taken(zk.lock("/x", wait=False))
+    assert go("lock") == DONE
+    assert is_taken(getattr(zk, hold)("/x", wait=False))
+    with ThreadPoolExecutor() as threads:
+        unlocked = threads.submit(lambda: (until_contended(zk, "/x"), go("unlock")))
+        with getattr(zk, hold)("/x"):
+            assert unlocked.result()[1] == DONE
+
+
+def test_it_takes_turns_with_the_layout_zk(zk, go):
+    with ThreadPoolExecutor() as threads:
+        with zk.lock("/x", layout="zk"):
+            waiting = threads.submit(go, "lock")
+            until_contended(zk, "/x")
+            assert not waiting.done()
+        assert waiting.result() == DONE
+    assert is_taken(zk.lock("/x", layout="zk", wait=False))
+    assert go("unlock") == DONE
+    assert not is_taken(zk.lock("/x", layout="zk", wait=False))
