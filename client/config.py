@@ -4,6 +4,7 @@
     ClientConfig.from_toml("client.toml")
     ClientConfig.from_env()                     # COORD_HOSTS, COORD_SESSION_TIMEOUT, ...
     ClientConfig.from_url("zks://a,b/app?timeout=10s&tls_ca=ca.pem")
+    ClientConfig.of("a,b/app?timeout=10s")
 
 Wherever it comes from, an object that exists is right, and one that cannot be is refused with all
 its faults at once, each with the key it is about: a converter reads its value with `attempt`, what
@@ -18,7 +19,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final, Literal, TypedDict, TypeVar, cast, get_args
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
 import trio
@@ -118,6 +119,19 @@ _BETWEEN: Final = re.compile(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
 """Quotes that were left where a text was taken from, and the mark at the beginning of a file."""
 _SCHEME: Final = re.compile(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
+_ANY_SCHEME: Final = re.compile(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
+_SETTING: Final = (
+    r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove)="
+)
+_SLIPS: Final = {
+    re.compile(r"[?#]|&\w+="): "begins settings or a comment",
+    re.compile(r"\$[{(]|\$[A-Z_]{2}|\{\{|%[A-Z_]{3,}%"): "begins a variable that nobody filled in",
+    re.compile(r"[\\\u2018\u2019\u201c\u201d]"): "is left over from quoting",
+    re.compile("[\uff03\uff06\uff0c\uff0f\uff1b\uff1f]"): "only looks like a separator",
+}
+"""What may stand in the name of a znode, but in a chroot is a slip unless it is escaped."""
+_UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
+"""What Python calls printable, though it shows nothing, or stands for bytes that were no text."""
 _SERVICE: Final = re.compile(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
@@ -139,8 +153,19 @@ class Hosts:
 
         Read as meant: blanks, newlines and semicolons between servers, a scheme before them, quotes
         around all, the same chroot behind each, more slashes than needed. What could mean another
-        place than the one that others with the same text in mind work at is refused.
+        place than the one that others with the same text in mind work at is refused. Only behind a
+        scheme does "%" begin an escape: for kazoo and Java it is a character like any other.
         """
+        if "?" in text:
+            raise ValueError(
+                'settings behind a "?" are read by connect, ClientConfig.of and from_url, and in'
+                ' COORD_HOSTS: here give them by their names. A chroot has "%3F", behind "zk://"'
+            )
+        if re.search(r"/[ \t]+[^\s,;:/.]+\s*$", text):
+            raise ValueError("a blank behind the slash would make a server of the chroot")
+        is_url = _ANY_SCHEME.match(text) is not None
+        if is_url:
+            text = re.sub("(?<=://)[^/]+", lambda servers: unquote(servers[0]), text)
         words = [word.strip(_AROUND) for word in _BETWEEN.split(text)]
         parts = [_parted(word) for word in words if word]
         addresses = [Address.parse(server, PORT) for server, _path in parts if server]
@@ -151,7 +176,7 @@ class Hosts:
                 raise ValueError(
                     f"{each.host} stands alone, without a port: the DNS has its servers"
                 )
-        *others, last = [_chroot(path) for _server, path in parts]
+        *others, last = [_chroot(path, is_url=is_url) for _server, path in parts]
         if any(other not in ("", last) for other in others) or ("" in others and any(others)):
             raise ValueError(
                 f"the servers have different chroots: {', '.join(map(repr, [*others, last]))};"
@@ -195,21 +220,45 @@ def _parted(word: str) -> tuple[str, str]:
     """Return the server and the path of a part of the connection string; each may be ""."""
     found = _SCHEME.match(word)
     server, slash, path = word[found.end() if found else 0 :].partition("/")
-    if found and "?" in path:
-        raise ValueError('settings behind a "?" are read by ClientConfig.of and from_url only')
     if "@" in server:
         raise ValueError('"@" has no place before a server: an identity is given as `auth`')
-    if server.lower() in ("zks:", "http:", "https:"):
+    is_scheme = server.endswith(":") and path.startswith("/")
+    if is_scheme or server.lower() in ("zks:", "http:", "https:"):
         raise ValueError(f'write "host:port" without "{server}//"; `tls` is a setting of its own')
+    if server and not re.search(r":\d+$", server) and re.match(r"/*[^/]+:\d{4,5}(/|$)", path):
+        raise ValueError(f'{word!r} has its port in the chroot: write "host:port/chroot"')
     return server, slash + path
 
 
-def _chroot(path: str) -> str:
+def _chroot(written: str, *, is_url: bool) -> str:
     """Return a path as the servers have it; "" for the root."""
+    if found := re.search(rf"\W{_SETTING}", unquote(written)):  # no more of it: it may be secret
+        raise ValueError(f'{found[0]!r} stands in the chroot: settings follow a "?"')
+    for slip, why in _SLIPS.items():
+        if found := slip.search(written):
+            way = f'write "zk://" first, and "{_escaped(found[0][0])}" for {found[0][0]!r}'
+            raise ValueError(f"{found[0]!r} in the chroot {why}. If the znode is called so, {way}")
+    path = unquote(written) if is_url else written
     names = [name for name in path.split("/") if name]
-    if not path.isprintable() or "." in names or ".." in names or set(path) & set(_AROUND):
-        raise ValueError(f"{path!r} is no path for a chroot")
+    is_unseen = not path.isprintable() or _UNSEEN.search(path)
+    is_odd = any(name in (".", "..") or name != name.strip() for name in names)
+    if is_unseen or is_odd or set(written) & set(_AROUND):
+        raise ValueError(f"{path!a} is no path for a chroot")
     return "".join(f"/{name}" for name in names)
+
+
+def _escaped(text: str) -> str:
+    return quote(text, safe="/:,[]")
+
+
+def for_any_client(text: str) -> str:
+    """Return a connection string as kazoo and Java read it too; as a URL where it has settings."""
+    text = _bare(text)
+    if _ANY_SCHEME.match(text):
+        return text
+    servers, _, query = text.partition("?")
+    hosts = str(Hosts.parse(servers))
+    return f"zk://{_escaped(hosts)}?{query}" if query else hosts
 
 
 # Encrypted connections: whom to trust, and who we are.
@@ -510,12 +559,12 @@ class ClientConfig:
             config = ClientConfig.of("zk://a:2181,b:2181/app?timeout=6s")
             print(config.hosts.addresses, config.session_timeout)
 
-        source: a connection string, a URL, or a configuration, which is returned.
+        source: a connection string or a URL, each with or without settings behind a "?"; or a
+            configuration, which is returned.
         """
         if isinstance(source, ClientConfig):
             return source
-        is_url = isinstance(source, str) and "://" in source
-        return cls.from_url(source) if is_url else cls(source)
+        return cls.from_url(source) if isinstance(source, str) else cls(source)
 
     @classmethod
     def from_toml(cls, path: str | Path) -> "ClientConfig":
@@ -540,8 +589,8 @@ class ClientConfig:
             assert ClientConfig.from_env(environ).session_timeout == 6
 
         COORD_AUTH is "scheme:credential"; COORD_TLS is "true", or COORD_TLS_CA and others are set.
-        COORD_HOSTS may be a URL: what it says goes over the other variables. One that nobody knows
-        is worth a warning in the log; those of a Kubernetes service called "coord" are not.
+        COORD_HOSTS may have settings, as a URL has: they go over the other variables. One that
+        nobody knows is worth a warning in the log; those of a Kubernetes service "coord" are not.
 
         environ: names and values.
         """
@@ -551,8 +600,9 @@ class ClientConfig:
         found, unknown = written(environ, names)
         if any(sentence.startswith(f"{PREFIX}TLS_") for sentence in unknown):
             found.setdefault("tls", "true")  # a slip there must not mean: in clear
-        hosts = found.get("hosts", "")
-        in_url = _texts_of_url(hosts) if "://" in hosts else []
+        in_url = _texts_of_url(found["hosts"]) if "hosts" in found else []
+        if any(key.startswith("tls_") for key, _text in in_url):
+            found.pop("tls", None)  # or COORD_TLS=false would go over them
         told = [*found.items(), *_former_auth(environ)]
         texts = [item for item in told if item[0] not in dict(in_url)]
         try:
@@ -571,9 +621,9 @@ class ClientConfig:
 
         The keys are those of the environment in lower case, and `timeout` for `session_timeout`.
 
-        url: with `zk:` in clear, with `zks:` encrypted.
+        url: with `zks:` encrypted; with `zk:`, or without a scheme, as its settings say.
         """
-        return _of_texts(_texts_of_url(meant(url)), str)
+        return _of_texts(_texts_of_url(url), str)
 
 
 class Overrides(TypedDict, total=False):
@@ -693,14 +743,28 @@ def _former_auth(environ: Mapping[str, str]) -> list[tuple[str, str]]:
     return [("auth", text)] if text.startswith("digest:") and text.endswith("\n") else []
 
 
+def _bare(url: str) -> str:
+    return meant(meant(url).lstrip("\ufeff"))
+
+
 def _texts_of_url(url: str) -> list[tuple[str, str]]:
-    """Return what a URL says, under the names of the settings."""
-    scheme, _, rest = url.partition("://")
-    has_tls = SCHEMES.get(scheme.lower())
-    if has_tls is None:
-        raise ClientConfigError([f'scheme: {scheme!r} is neither "zk" nor "zks" (with TLS)'])
-    servers, _, query = rest.partition("?")
-    texts = [("hosts", unquote(servers)), *parse_qsl(query, keep_blank_values=True)]
+    """Return what a URL or a connection string says, under the names of the settings."""
+    servers, _, query = _bare(url).partition("?")
+    found = _ANY_SCHEME.match(servers)
+    has_tls = SCHEMES.get(found[1].lower()) if found else False
+    if found and has_tls is None:
+        raise ClientConfigError([f'scheme: {found[1]!r} is neither "zk" nor "zks" (with TLS)'])
+    if found:
+        servers = f"zk://{servers[found.end() :]}"
+    if swallowed := re.search(rf"[?;,\s]{_SETTING}", query):
+        raise ClientConfigError([f'hosts: {swallowed[0]!r}: settings are separated by "&"'])
+    settings = parse_qsl(query, keep_blank_values=True)
+    if "hosts" in dict(settings):
+        raise ClientConfigError(['hosts: the servers stand before the "?", and only there'])
+    if query and "=" not in query:
+        way = 'settings are written "?name=value". A chroot has "%3F" for "?", behind "zk://"'
+        raise ClientConfigError([f"hosts: {way}"])
+    texts = [("hosts", servers), *settings]
     texts = [("session_timeout" if key == "timeout" else key, text) for key, text in texts]
     return [*texts, ("tls", "true")] if has_tls else texts
 

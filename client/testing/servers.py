@@ -11,6 +11,7 @@ import trio
 
 from coord import jute
 from coord.client import Client, ClientConfig, connect
+from coord.client.config import Hosts
 from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
 from coord.client.testing.disk import Disk
@@ -88,7 +89,10 @@ class Ensemble:
         hosts: str | ClientConfig
         hosts = (",".join(f"replica:{number}" for number in replicas) or self.hosts) + chroot
         if config is not None:
-            hosts = attrs.evolve(config, hosts=hosts + ("" if chroot else config.hosts.chroot))
+            here = Hosts.parse(hosts)
+            if not chroot:
+                here = attrs.evolve(here, chroot=config.hosts.chroot)
+            hosts = attrs.evolve(config, hosts=here)
         dialer = self._new_dialer()
         settings = {"open_stream": dialer.open_stream, "clock": trio.current_time, **options}
         async with connect(hosts, **settings) as zk:

@@ -11,6 +11,7 @@ import click
 import trio
 
 from coord.cli.hangups import Hangups
+from coord.cli.servers import shown
 from coord.cli.stderr import log_options, logging_to_stderr
 from coord.cli.version import outdated
 from coord.config import Config, ConfigError, load
@@ -75,7 +76,7 @@ def joining(config: Config, hosts: str) -> Config:
         LOG.warning(
             'write join = "%s" into the file, too: started without it and with an empty folder, as'
             " after the loss of a disk, this replica would found an ensemble of its own",
-            hosts,
+            shown(hosts) + ("?..." if "?" in hosts else ""),
         )
     return attrs.evolve(config, join=hosts or config.join)
 

@@ -128,11 +128,7 @@ def client_config(hosts: str) -> "ClientConfig":
 
 
 def hosts_for_command(hosts: str) -> str:
-    """Return the servers for the environment of a command, which may use any client.
+    """Return the servers for the environment of a command, which may use any client."""
+    from coord.client.config import for_any_client
 
-    A URL stays one, for it may say more than where they are.
-    """
-    from coord.client.config import Hosts, meant
-
-    text = meant(hosts)
-    return text if "://" in text else str(Hosts.parse(text))
+    return for_any_client(hosts)

@@ -86,8 +86,6 @@ def status(
 
 def _config(hosts: str) -> ClientConfig:
     """Read where the replicas are, and how to speak to them; a session's settings do not matter."""
-    if "://" in hosts:
-        return ClientConfig.from_url(hosts)
     tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
     return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
 
