@@ -141,3 +141,8 @@ def test_a_module_that_a_page_names_is_there():
     assert len(named) > 20
     places = (ROOT, ROOT / "coord")
     assert [n for n in named if not any((place / n[1]).exists() for place in places)] == []
+
+
+def test_no_page_calls_python_by_a_name_that_debian_lacks():
+    bare = re.compile(r"(?<![\w/.-])python (?:-m |FILE|\S+\.py)")
+    assert [name for name, text in PAGES.items() if bare.search(text)] == []
