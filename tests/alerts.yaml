@@ -19,6 +19,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="CoordVoteLost"}', value: 1}
           - {labels: '{alertname="CoordNotServing"}', value: 1}
+  - name: the data folder of a replica is deleted, and it serves on
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_serving{job="coord", instance="1"}', values: 1x20}
+      - {series: 'coord_files_gone{job="coord", instance="1"}', values: 0x4 1x15}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="CoordFilesGone"}', value: 1}]
   - name: the disks of two replicas hang, which go on answering
     interval: 1m
     input_series:

@@ -48,6 +48,7 @@ def use_memory() -> None:
 
 
 use_memory()
+os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
 # Where the environment forbids bytecode, hundreds of processes would compile the same sources.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False

@@ -26,6 +26,7 @@ from coord.cli.running import Child, start_failure, taken_signals
 from coord.cli.servers import monitor
 from coord.cli.stderr import log_options
 from coord.quorums import QuorumError, excerpt, parse
+from coord.storage.file_systems import SCRATCH
 from coord.storage.scratch import scratch_folder
 from coord.wire.address import Address
 
@@ -76,14 +77,12 @@ def dev(  # noqa: PLR0913 - one for each option
         first = Address.parse(f"[{host.strip('[]')}]:{port}")
     except ValueError as error:
         _refuse(f"--host: {error}")
-    for offset in (0, PEER_PORT_OFFSET, *([CONSOLE_PORT_OFFSET] if console else [])):
-        for number in _ports(port + offset, replicas):
-            if fault := _fault(first.host, number):
-                _refuse(fault)
+    _refuse_taken_ports(first, replicas, console=console)
     hangups: Hangups = click.get_current_context().obj
     with _folder(data, replicas) as folder, _Signals() as signals:
         status = 0
         ensemble = _Ensemble(folder, replicas, _rules(quorums, ttl=ttl), first, log)
+        ensemble.environment |= {} if data else {SCRATCH: "1"}
         hangups.pass_on(ensemble.rotate_logs)
         if command:
             hangups.keep_nohup()
@@ -103,6 +102,13 @@ def dev(  # noqa: PLR0913 - one for each option
         finally:
             ensemble.stop()
     sys.exit(status)
+
+
+def _refuse_taken_ports(first: Address, replicas: int, *, console: bool) -> None:
+    for offset in (0, PEER_PORT_OFFSET, *([CONSOLE_PORT_OFFSET] if console else [])):
+        for number in _ports(first.port + offset, replicas):
+            if fault := _fault(first.host, number):
+                _refuse(fault)
 
 
 def _rules(quorums: str, *, ttl: bool) -> list[str]:
@@ -141,6 +147,8 @@ class _Ensemble:
         self._peers = [Address(host, number) for number in _ports(port, replicas)]
         self._processes: list[subprocess.Popen[bytes]] = []
         self.hosts = ",".join(map(str, self._clients))
+        self.environment = os.environ | {"PYTHONPATH": _python_path()}
+        """That of the replicas."""
         self.consoles: list[Address] = []
         """The replicas' admin addresses; none: they have none."""
 
@@ -163,7 +171,7 @@ class _Ensemble:
                 subprocess.Popen(
                     # -P: the coord that is installed, not sources in the present folder.
                     [sys.executable, "-P", "-m", "coord", "serve", *self._options, str(path)],
-                    env=os.environ | {"PYTHONPATH": _python_path()},
+                    env=self.environment,
                     start_new_session=True,
                     preexec_fn=_prepare_replica,
                 )

@@ -19,7 +19,9 @@ NOT_SERVING: Final = 1
 DISK_FULL: Final = 3
 """A replica refuses writes that take room."""
 VOTE_LOST: Final = 4
-"""A voter does not count: it is away or cut off, its disk hangs, or it has lost its disk."""
+"""A voter does not count: it is away or cut off, its disk hangs, or it has lost its disk.
+
+Or a replica has lost files of its data folder, and would not start again as it is."""
 
 Row = Mapping[str, str]
 """What a replica says, by names without `zk_`; or its `fault`."""
@@ -78,7 +80,9 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
         )
     if refusing := sorted(int(row["coord_replica"]) for row in told if _refuses(row)):
         findings.append(f"writes that take room are refused by {named(refusing)}: {_cure(told)}")
-    return Diagnosis(_status(rows, told, bool(absent or voteless)), tuple(findings))
+    if bare := sorted(int(row["coord_replica"]) for row in told if _lacks_files(row)):
+        findings.append(f"files are gone at {named(bare)}: {BACKUP_FIRST}")
+    return Diagnosis(_status(rows, told, bool(absent or voteless or bare)), tuple(findings))
 
 
 def known_as(silent: Row, rows: Sequence[Row]) -> int:
@@ -134,6 +138,10 @@ def _status(rows: Sequence[Row], told: Sequence[Row], lacks_votes: bool) -> int:
 
 def _serves(row: Row) -> bool:
     return row.get("coord_serving") == "1"
+
+
+def _lacks_files(row: Row) -> bool:
+    return row.get("coord_files_gone") == "1"
 
 
 def _refuses(row: Row) -> bool:
@@ -262,6 +270,10 @@ WAYS_OUT: Final = {
 }
 
 FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"
+
+BACKUP_FIRST: Final = (
+    "stop no replica yet. Take a backup (`coord backup FILE`), then do what its warning says"
+)
 
 SILENCE: Final = "no replica answers: start them, or look at the addresses"
 

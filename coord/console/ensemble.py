@@ -43,7 +43,7 @@ def ensemble(replica: Replica, status: Status, others: Mapping[int, Figures]) ->
         "epoch": {"round": status.epoch >> 16, "owner": owner_of(status.epoch)},
         "committed": status.commit_index,
         "missing": status.missing,
-        "warnings": list(status.warnings),
+        "warnings": [*status.warnings, *_warnings_of(others)],
         "sessions": status.session_count,
         "ephemerals": status.ephemeral_count,
         "znodes": status.node_count,
@@ -94,3 +94,12 @@ def without(replica: int, status: Status, membership: Membership) -> str:
 
 def _tolerance(membership: Membership, up: Iterable[int]) -> Any:
     return tolerance(*(LiveVoters(e.system, frozenset(up)) for e in membership.electorates))
+
+
+def _warnings_of(others: Mapping[int, Figures]) -> list[str]:
+    return [
+        f"replica {replica}: {text}"
+        for replica, told in sorted(others.items())
+        for name, text in told.items()
+        if name.startswith("coord_warning_")
+    ]

@@ -315,6 +315,7 @@ def _own_figures(status: Status) -> list[tuple[str, Value]]:
         ("coord_warnings", len(status.warnings)),
         ("coord_disk_free_bytes", room.data.free_bytes),
         ("coord_log_disk_free_bytes", room.log.free_bytes),
+        ("coord_files_gone", int(status.files_gone)),
         ("coord_disk_hangs", int(status.disk_hangs)),
         ("coord_disk_short", int(room.is_short)),
         ("coord_log_disk_short", int(room.log.is_short)),

@@ -160,6 +160,7 @@ TOLD: Final[dict[str, tuple[Kind, str]]] = {
     "coord_warnings": ("gauge", "What an operator should look at, in numbers."),
     "coord_disk_free_bytes": ("gauge", "Free on the volume of the data folder."),
     "coord_log_disk_free_bytes": ("gauge", "Free on the log's own volume; -1: it has none."),
+    "coord_files_gone": ("gauge", "1 while files of the data folder are gone or replaced."),
     "coord_disk_hangs": ("gauge", "1 while a write of the log does not come to its end."),
     "coord_disk_short": ("gauge", "1 while one of these volumes is nearly full."),
     "coord_log_disk_short": ("gauge", "1 while the log's own volume is nearly full."),

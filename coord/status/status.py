@@ -202,6 +202,8 @@ class Status:
     """Host and interpreter as the word `envi` prints them."""
     disk_hangs: bool = False
     """Whether a write of the log does not come to its end."""
+    files_gone: bool = False
+    """Whether files of the data folder were deleted, moved or replaced since the start."""
     followed_until_s: int = 0
     """Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here."""
 

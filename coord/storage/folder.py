@@ -13,6 +13,7 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -21,15 +22,16 @@ from typing import Final
 
 import attrs
 
-from coord.storage.environment import FOLDER_MODE, LOG, sync_folder, whole_file
+from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
 from coord.storage.errors import DataFolderError, StorageFailed
+from coord.storage.write_ahead import AHEAD
 
 FORMAT: Final = 2
 """The layout of the folder; a folder with a greater number is refused. In the second one the log
 may be written ahead (`write_ahead`), which the first releases would not see."""
 _FIRST_FORMAT: Final = 1
 
-_LOCK: Final = "lock"
+LOCK: Final = "lock"
 IDENTITY: Final = "identity.json"
 _IDENTITY_UNFINISHED: Final = "identity.json.new"
 """Of an earlier release, when its first start was cut short."""
@@ -62,6 +64,7 @@ class DataFolder:
         self.path = path
         self._identity = identity
         self._lock = lock
+        self._opened = path.stat()
 
     @classmethod
     def open(cls, path: Path, replica_id: int) -> "DataFolder":
@@ -70,12 +73,12 @@ class DataFolder:
             if not path.exists():
                 path.mkdir(FOLDER_MODE, parents=True)
                 sync_folder(path.parent)
-            _refuse_strangers(path)
+            _refuse_strangers(path, replica_id)
             lock = _locked(path)
         try:
             with _usable(path):
                 _try_files(path)
-            identity = _read_identity(path)
+            identity = _read_identity(path, replica_id)
             if identity is None:
                 identity = Identity(_FIRST_FORMAT, replica_id)
                 _write_identity(path, identity)
@@ -94,6 +97,7 @@ class DataFolder:
     def bring_up_to_date(self) -> None:
         """Refuse the folder to releases that do not know its newest layout."""
         if self._identity.format < FORMAT:
+            self._refuse_another()
             newest = Identity(FORMAT, self.replica_id)
             _write_identity(self.path, newest)
             self._identity = newest
@@ -111,6 +115,7 @@ class DataFolder:
 
     def trees(self) -> list[str]:
         """Return the names of all trees there are, whole or not."""
+        self._refuse_another()
         return sorted(entry.name for entry in self.path.iterdir() if _TREE.fullmatch(entry.name))
 
     def new_tree(self) -> str:
@@ -119,6 +124,7 @@ class DataFolder:
 
     def remove_tree(self, name: str) -> None:
         """Remove a tree that the log does not name."""
+        self._refuse_another()
         try:
             shutil.rmtree(self.tree_path(name))
         except FileNotFoundError:
@@ -134,6 +140,16 @@ class DataFolder:
             if name != named and not (but_newer and is_newer):
                 self.remove_tree(name)
 
+    def _refuse_another(self) -> None:
+        """Raise StorageFailed if the path leads elsewhere by now: trees there are not ours."""
+        with suppress(OSError):
+            if os.path.samestat(self._opened, self.path.stat()):
+                return
+        raise StorageFailed(
+            f"the data folder {self.path} is gone or replaced, and no tree can be stored there: put"
+            " it back, or start this replica with an empty folder while the others serve"
+        )
+
     def close(self) -> None:
         """Let others use the folder; may be repeated."""
         if self._lock >= 0:
@@ -143,10 +159,37 @@ class DataFolder:
 
 def replica_of(path: Path) -> int:
     """Return whose data folder it is; DataFolderError when it is none."""
-    identity = _read_identity(path)
+    identity = _read_identity(path, None)
     if identity is None:
+        _refuse_lost_identity(path, None)
         raise DataFolderError(f"The folder {path} is not a data folder of coord.")
     return identity.replica
+
+
+def identity_command(path: Path, replica_id: int | None) -> str:
+    """Return a shell's command that writes a folder's identity anew; None: ID stands for the id."""
+    layout = FORMAT if os.path.exists(path / LOG / AHEAD) else _FIRST_FORMAT
+    text = f'{{"format": {layout}, "replica": {replica_id or "ID"}}}'
+    return f"echo '{text}' > {shlex.quote(str(path / IDENTITY))}"
+
+
+def _way_to_identity(path: Path, replica_id: int | None) -> str:
+    return (
+        "That file holds no data: keep the folder. If the folder is that of replica"
+        f" {replica_id or 'ID'}, write the file anew: `{identity_command(path, replica_id)}`"
+    )
+
+
+def _refuse_lost_identity(path: Path, replica_id: int | None) -> None:
+    """Refuse a folder without its identity that holds a tree, and say how to mend it.
+
+    A log alone is another case: it has a volume of its own, and that of the rest is missing.
+    """
+    if any(file.stat().st_size for file in path.glob(f"tree.*/{DATA}")):
+        raise DataFolderError(
+            f"The data folder {path} holds a replica's data, but its {IDENTITY} is gone."
+            f" {_way_to_identity(path, replica_id)}"
+        )
 
 
 def give_to_owner(path: Path) -> None:
@@ -193,7 +236,7 @@ def _number(tree: str) -> int:
 
 def _locked(path: Path) -> int:
     """Return the descriptor that holds the lock."""
-    lock = os.open(path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -205,13 +248,14 @@ def _locked(path: Path) -> int:
     return lock
 
 
-def _refuse_strangers(path: Path) -> None:
+def _refuse_strangers(path: Path, replica_id: int) -> None:
     """Refuse a folder that holds something, and does not say that it is coord's."""
-    strangers = _not_brought(path) - {_LOCK, _IDENTITY_UNFINISHED}
+    strangers = _not_brought(path) - {LOCK, _IDENTITY_UNFINISHED}
     if strangers == {LOG} and (path / LOG).is_dir() and not _not_brought(path / LOG):
         return  # a new volume for the log: without a tree beside it there is none to be lost
     if not strangers or (path / IDENTITY).exists():  # last: another process may begin here now
         return
+    _refuse_lost_identity(path, replica_id)
     if _OF_ZOOKEEPER in strangers:
         raise DataFolderError(
             f"The folder {path} holds the data of a ZooKeeper server ({_OF_ZOOKEEPER}), which coord"
@@ -232,19 +276,20 @@ def _not_brought(path: Path) -> set[str]:
     return {entry.name for entry in path.iterdir() if not _BROUGHT.fullmatch(entry.name)}
 
 
-def _read_identity(path: Path) -> Identity | None:
+def _read_identity(path: Path, expected: int | None) -> Identity | None:
     """Return what the folder says of itself; None when it is new."""
     try:
-        text = (path / IDENTITY).read_text("utf-8")
+        text = (path / IDENTITY).read_bytes()
     except FileNotFoundError:
         return None
-    except (OSError, UnicodeDecodeError) as error:
+    except OSError as error:
         raise DataFolderError(f"The file {path / IDENTITY} cannot be read: {error}.") from error
     try:
         fields = json.loads(text)
         return Identity(format=int(fields["format"]), replica=int(fields["replica"]))
     except (ValueError, KeyError, TypeError):
-        raise DataFolderError(f"The file {path / IDENTITY} is damaged.") from None
+        way = _way_to_identity(path, expected)
+        raise DataFolderError(f"The file {path / IDENTITY} is damaged. {way}") from None
 
 
 def _write_identity(path: Path, identity: Identity) -> None:

@@ -17,6 +17,7 @@ import h11
 import trio
 
 from coord.status.admin_pages import AdminRequest, Page
+from coord.tasks.faults import FAILED_ANSWER, Containment
 
 CONNECTIONS_MAX: Final = 32
 """At once. Each takes a descriptor, and some memory. One more takes the place of that which has
@@ -42,13 +43,17 @@ class Admin:
     """Answers HTTP requests of one replica's operators."""
 
     def __init__(
-        self, sockets: list[socket.socket], answer: Callable[[AdminRequest], Page | Steps]
+        self,
+        sockets: list[socket.socket],
+        answer: Callable[[AdminRequest], Page | Steps],
+        complain: Callable[[str], None] = lambda _line: None,
     ) -> None:
         """The sockets listen already; `answer` gets each request for a page."""
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets
         ]
         self._answer = answer
+        self._containment = Containment(complain)
         self._open: dict[trio.CancelScope, None] = {}
         """The connections, who asked last at the end."""
 
@@ -61,7 +66,7 @@ class Admin:
             idlest = next(iter(self._open))
             del self._open[idlest]
             idlest.cancel()
-        with trio.CancelScope() as scope:
+        with trio.CancelScope() as scope, self._containment:
             self._open[scope] = None
             try:
                 async with stream:
@@ -84,7 +89,8 @@ class Admin:
                     page = Page(error.error_status_hint, "text/plain", f"{error}\n".encode())
                 else:
                     if request is not None:
-                        page, method = await self._page(request), request.method
+                        method = request.method
+                        page = await self._page_or_failure(request)
             if page is None:
                 return
             self._open[scope] = self._open.pop(scope, None)
@@ -95,6 +101,11 @@ class Admin:
                     continue
                 await _part(stream)
             return
+
+    async def _page_or_failure(self, request: h11.Request) -> Page:
+        with self._containment:
+            return await self._page(request)
+        return Page(500, "text/plain", FAILED_ANSWER)
 
     async def _page(self, request: h11.Request) -> Page:
         if request.method not in METHODS:

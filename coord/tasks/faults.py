@@ -8,9 +8,14 @@ next replica, and end one after the other.
 
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
+
+from coord.storage.errors import StorageError
+
+T = TypeVar("T")
+FAILED_ANSWER: Final = b"this answer has failed: the replica's log says why\n"
 
 OWN_FAULTS: Final = (
     ArithmeticError,
@@ -39,6 +44,31 @@ def described(error: BaseException) -> str:
     ]
     sentence = "a fault of coord itself; please report this line"
     return f"{sentence}: {type(error).__name__}: {error} ({' '.join(reversed(calls))})"
+
+
+class Containment:
+    """A context for one answer to an operator: a fault in it is told, and ends nothing else.
+
+    Damage that the answer comes across is passed on: the replica has to mend that, or end.
+    """
+
+    def __init__(self, complain: Callable[[str], None]) -> None:
+        self._complain = complain
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
+        if not isinstance(error, Exception) or isinstance(error, StorageError):
+            return False
+        self._complain(f"an answer has failed by {described(error)}")
+        return True
+
+    def steps(self, steps: Generator[None, None, T], instead: T) -> Generator[None, None, T]:
+        """Do the same for an answer that is made step by step."""
+        with self:
+            return (yield from steps)
+        return instead
 
 
 class Complaints:

@@ -39,6 +39,11 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} answers, but stores nothing: one failure less is survived. Look at its disk"
+      - alert: CoordFilesGone
+        expr: coord_files_gone == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "files in the data folder of {{ $labels.instance }} are gone: do not restart it yet. Take a backup, then do what `coord status` says"
       - alert: CoordDiskFull
         expr: coord_writes_refused == 1
         annotations:

@@ -1,0 +1,85 @@
+"""Notices that a replica's files were deleted, moved, unmounted or replaced while it runs.
+
+The replica has them open, so it serves on, and hands out backups. They are lost when it ends.
+"""
+
+import os
+from collections.abc import Callable
+from typing import Final
+
+from coord.status.event_log import Level, Line
+from coord.storage.environment import DATA, LOG
+from coord.storage.folder import IDENTITY, LOCK, identity_command
+from coord.storage.recovery import FLUSHED
+from coord.storage.storage import Storage
+from coord.storage.write_ahead import AHEAD
+
+LOOK_EVERY_S: Final = 1.0
+"""Between two looks, each of six calls of `stat`."""
+_MADE_ANEW: Final = frozenset({LOCK, f"{LOG}/{FLUSHED}"})
+"""A start makes these where they are missing."""
+_AMONG_OTHERS: Final = (
+    "restart this replica with an empty folder while the others serve. Wait until it votes again"
+    " before you restart the next one"
+)
+_ALONE: Final = (
+    "stop the clients, take another backup, stop the replica, and `coord restore` that backup into"
+    " an empty folder"
+)
+
+
+class OpenFiles:
+    """The files that one replica has open, compared with what their names lead to."""
+
+    def __init__(
+        self, storage: Storage, has_other_voters: Callable[[], bool], tell: Callable[[Line], None]
+    ) -> None:
+        self._storage = storage
+        self._has_other_voters = has_other_voters
+        self._tell = tell
+        self._known = {name: self._found(name) for name in self._names()}
+        self.warning = ""
+        """What is gone, and what to do; empty while all files are in their places."""
+
+    def look(self) -> float:
+        """Tell what has changed; a chore."""
+        found = {name: self._found(name) for name in self._names()}
+        # The tree changes its name, and the log begins to write ahead: those are new files.
+        self._known = {name: self._known.get(name) or now for name, now in found.items()}
+        self._known[IDENTITY] = found[IDENTITY]  # it is not open, and anybody may write it anew
+        gone = [name for name, now in found.items() if not now or now != self._known[name]]
+        before, self.warning = self.warning, self._explained(gone) if gone else ""
+        if self.warning not in (before, ""):
+            self._tell(Line(Level.ERROR, self.warning))
+        elif before and not gone:
+            self._tell(Line(Level.INFO, "the files of the data folder are back"))
+        return LOOK_EVERY_S
+
+    def _names(self) -> list[str]:
+        storage = self._storage
+        tree = storage.tree.file.environment.path.name
+        of_log = (DATA, FLUSHED, AHEAD) if storage.log.writes_ahead else (DATA, FLUSHED)
+        return [IDENTITY, LOCK, *(f"{LOG}/{name}" for name in of_log), f"{tree}/{DATA}"]
+
+    def _found(self, name: str) -> tuple[int, ...]:
+        """Return which file has this name: no other gets its number while it is open."""
+        try:
+            found = os.stat(f"{self._storage.folder.path}/{name}")
+        except OSError:
+            return ()
+        return (found.st_dev, found.st_ino) if found.st_size or name == LOCK else ()
+
+    def _explained(self, gone: list[str]) -> str:
+        folder = self._storage.folder
+        what = f"files of the data folder {folder.path} are gone or replaced: {', '.join(gone)}."
+        if set(gone) - _MADE_ANEW - {IDENTITY}:
+            way = _AMONG_OTHERS if self._has_other_voters() else _ALONE
+            return (
+                f"{what} This replica's data are lost when it ends, so first take a backup:"
+                " `coord backup FILE`. If the files were moved or unmounted, put them back; a copy"
+                f" will not do. Else {way}"
+            )
+        if IDENTITY in gone:
+            command = identity_command(folder.path, folder.replica_id)
+            return f"{what} No data are lost, but the next start needs this first: `{command}`"
+        return f"{what} No data are lost: restart this replica, and it makes them anew"

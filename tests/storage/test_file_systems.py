@@ -1,0 +1,40 @@
+"""Which file systems a replica warns of."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from coord.storage.file_systems import SCRATCH, doubts, kind_of, objection
+
+
+@pytest.mark.parametrize(
+    ("kinds", "why"),
+    [
+        ("nfs nfs4 cifs smb3 ceph 9p virtiofs", "remote"),
+        ("fuse fuse.sshfs fuse.glusterfs fuse.s3fs fuseblk", "user space"),
+        ("tmpfs ramfs", "memory"),
+        ("overlay", "container"),
+    ],
+)
+def test_an_unfit_file_system_is_told_with_its_reason(kinds, why):
+    assert all(why in objection(kind) for kind in kinds.split())
+
+
+def test_local_ones_and_unknown_ones_are_not():
+    assert not any(map(objection, ("ext4", "xfs", "btrfs", "zfs", "f2fs", "")))
+
+
+def test_the_kind_is_that_of_the_mount_to_which_a_name_leads(tmp_path):
+    (tmp_path / "link").symlink_to("/proc/self")
+    assert kind_of(tmp_path / "link") == "proc"
+    assert kind_of(tmp_path / "missing") == ""
+
+
+def test_a_log_with_a_volume_of_its_own_is_judged_by_that(tmp_path):
+    if subprocess.getoutput("stat --file-system --format=%T /dev/shm") != "tmpfs":
+        pytest.skip("/dev/shm is not in memory")
+    assert "/dev/shm is on tmpfs, which is memory" in next(doubts(Path("/dev/shm"), {}))
+    (tmp_path / "log").symlink_to("/dev/shm")
+    assert "".join(doubts(tmp_path, {})).count("is on tmpfs") == 1
+    assert list(doubts(tmp_path, {SCRATCH: "1"})) == []
