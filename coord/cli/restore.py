@@ -9,16 +9,16 @@ from typing import BinaryIO
 import click
 
 from coord.cli.backup_file import STANDARD, described
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress
+from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.config import Config, ConfigError, load
 from coord.state.genesis import NewerReleaseError
 from coord.storage.archive import ArchiveError
-from coord.storage.backups import BackupError
+from coord.storage.backups import BackupError, BackupSummary
 from coord.storage.errors import DataFolderError, StorageError
 from coord.storage.founding import NewEnsemble
 from coord.storage.founding import restore as restore_into
-from coord.storage.replay import Replay, WantedState
+from coord.storage.replay import LossError, Replay, WantedState, restore_moment
 
 
 def _moment(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
@@ -43,11 +43,47 @@ def _zxid(_context: click.Context, _option: click.Parameter, text: str | None) -
         raise click.BadParameter(f"{text} is no zxid: write 0x1f or 31") from None
 
 
-def _source(file: str, replay: Replay | None) -> AbstractContextManager[BinaryIO]:
-    """Open the backup to begin with."""
-    if replay is not None:
-        return replay.path.open("rb")
+def _source(file: str) -> AbstractContextManager[BinaryIO]:
     return nullcontext(sys.stdin.buffer) if file == STANDARD else Path(file).open("rb")
+
+
+def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
+    """Restore a file, or a moment of a folder; return what the new ensemble begins with."""
+    founding = NewEnsemble(
+        config.id, config.members, config.super_digest or None, config.ttl, config.digest_algorithms
+    )
+    is_folder = Path(file).is_dir()
+    if not is_folder and moment != WantedState():
+        give_up("--at and --zxid need a folder of `coord backup --follow`", WRONG)
+    with progress("restore") as advance:
+
+        def tell(done: int, summary: BackupSummary) -> None:
+            advance(done, summary.records)
+
+        if not is_folder:
+            with _source(file) as source:
+                return restore_into(config.data_dir, source, founding, tell, warn=_warn)
+        try:
+            replay = restore_moment(Path(file), moment, config.data_dir, founding, tell, _warn)
+        except LossError as error:
+            give_up(str(error), REFUSED if error.damage.is_of_backup else WRONG)
+    _warn_of(replay, moment)
+    return replay.summary
+
+
+def _warn(sentence: str) -> None:
+    print(f"coord: {sentence}", file=sys.stderr)
+
+
+def _warn_of(replay: Replay, moment: WantedState) -> None:
+    for damage in replay.passed_over:
+        _warn(f"{damage}. {replay.path.name} and the logs were taken instead")
+    last_ms = replay.summary.taken_ms
+    if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
+        _warn(
+            f"the last write in the folder is of {shown_time(last_ms)}, before the time of"
+            " --at. If the follower had stopped by then, later writes are not restored"
+        )
 
 
 def refuse_beside(config: Config) -> None:
@@ -84,39 +120,24 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
 
     Exit status: 0 when all is there; 1 when FILE is no whole backup, the disk fails, or another
     replica of CONFIG serves; 2 when the configuration or the data folder cannot be used, or FILE
-    does not have that moment.
+    does not have that moment, as behind a damaged log.
     """
-    begun_with = Path(file)
-    advice = ": move that file away, and the one before it is taken" if begun_with.is_dir() else ""
     ends: Ends = {
         ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {fault}" for fault in e.faults)),
-        BackupError: (REFUSED, lambda e: f"{begun_with} is no whole backup: {e}{advice}"),
+        BackupError: (REFUSED, lambda e: f"{file} is no whole backup: {e}"),
         (ArchiveError, DataFolderError): (WRONG, str),
         (StorageError, NewerReleaseError): (REFUSED, str),
         ValueError: (WRONG, str),
-        OSError: (WRONG, lambda error: f"{file} cannot be read: {error.strerror}"),
+        OSError: (
+            WRONG,
+            lambda error: f"{error.filename or file} cannot be read: {error.strerror}",
+        ),
     }
     with explained(ends):
         found = load(config)
         refuse_beside(found)
-        founding = NewEnsemble(
-            found.id, found.members, found.super_digest or None, found.ttl, found.digest_algorithms
-        )
-        replay = Replay(Path(file), WantedState(zxid, at)) if Path(file).is_dir() else None
-        if replay is not None:
-            begun_with = replay.path
-        elif (at, zxid) != (None, None):
-            give_up("--at and --zxid need a folder of `coord backup --follow`", WRONG)
-        with _source(file, replay) as source, progress("restore") as advance:
-            summary = restore_into(
-                found.data_dir,
-                source,
-                founding,
-                lambda done, told: advance(done, told.records),
-                None if replay is None else replay.bring_forward,
-                lambda warning: print(f"coord: {warning}", file=sys.stderr),
-            )
-    print(f"restored into {found.data_dir}: {described(replay.summary if replay else summary)}")
+        summary = _restored(file, WantedState(zxid, at), found)
+    print(f"restored into {found.data_dir}: {described(summary)}")
     others = [str(member.id) for member in found.members if member.id != found.id]
     print(f"start replica {found.id} now: coord serve {config}")
     if others:

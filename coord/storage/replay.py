@@ -216,6 +216,7 @@ def restore_moment(
     data: Path,
     founding: NewEnsemble,
     progress: Callable[[int, BackupSummary], None],
+    warn: Callable[[str], None] = lambda _sentence: None,
 ) -> Replay:
     """Found an ensemble in `data` with a moment of a folder; raises StorageError and OSError.
 
@@ -226,7 +227,7 @@ def restore_moment(
         replay = Replay(folder, moment, known)
         try:
             with replay.path.open("rb") as file:
-                restore(data, file, founding, progress, replay.bring_forward)
+                restore(data, file, founding, progress, replay.bring_forward, warn)
         except BackupError as error:
             known.append(no_whole_backup(replay.path, error))
         else:

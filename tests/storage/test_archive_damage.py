@@ -134,8 +134,9 @@ def test_a_torn_end_is_accepted_wherever_it_is(either):
     for size in some(range(len(MAGIC), len(data)), 12):
         log.write_bytes(data[:size])
         assert either.check().exit_code == 0
-        value, _said = either.restore("--at", either.time)
+        value, said = either.restore("--at", either.time)
         assert value == max([5, *(each for each in range(6, 10) if either.ends[each] <= size)])
+        assert "later writes are not restored" in said
 
 
 @pytest.mark.parametrize("middle", [0, 1])
@@ -187,6 +188,14 @@ def test_zeroed_sectors_are_damage_even_at_the_end_and_where_a_record_begins(tmp
         for end in (min(start + SECTOR_BYTES, len(data)), len(data)):
             log.write_bytes(data[:start] + bytes(end - start) + data[end:])
             assert CliRunner().invoke(backup, ["check", str(log.parent)]).exit_code == 1
+
+
+def test_the_backup_before_a_damaged_one_takes_its_place(either):
+    flip(either.backups[1], either.backups[1].stat().st_size - 50)
+    value, said = either.restore()
+    assert value == 9
+    assert f"{either.backups[1]} is no whole backup" in said
+    assert either.check().exit_code == 1
 
 
 @pytest.mark.parametrize("byte", [30, -50, None])
