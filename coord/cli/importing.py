@@ -20,7 +20,7 @@ from coord.zookeeper.folder import (
     require_files,
 )
 from coord.zookeeper.transactions import DamagedFile
-from coord.zookeeper.tree import ZnodeTree
+from coord.zookeeper.tree import ZnodeTree, scratch_tree
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 
@@ -46,21 +46,19 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
         OSError: (REFUSED, lambda error: f"{error.filename or file}: {error.strerror}"),
     }
     with explained(ends):
-        znodes = _read(folder, logs or folder)
-        algorithms = _algorithms(znodes, digest_algorithm)
+        require_files(folder, logs or folder)
         scratch = Path.cwd() if file == STANDARD else Path(file).absolute().parent
-        with (
-            opened(file) as target,
-            converted(znodes, scratch, algorithms) as pieces,
-            progress("backup") as advance,
-        ):
-            summary = write(target, pieces, advance)
+        with opened(file) as target, scratch_tree(scratch) as znodes:
+            _read(znodes, folder, logs or folder)
+            algorithms = _algorithms(znodes, digest_algorithm)
+            with converted(znodes, scratch, algorithms) as pieces, progress("backup") as advance:
+                summary = write(target, pieces, advance)
     print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
 
 
 def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
     """Return what passwords are to be hashed with, and say what is to be known of it."""
-    sizes = {size for znode in znodes.znodes.values() for size in hash_sizes(znode.acl)}
+    sizes = {size for acl in znodes.acls() for size in hash_sizes(acl)}
     found = named or guessed(sizes) or DEFAULT_ALGORITHMS
     if warning := lockout(sizes, found):
         print(f"coord: {warning}", file=sys.stderr)
@@ -75,11 +73,10 @@ def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
     return found
 
 
-def _read(folder: Path, logs: Path) -> ZnodeTree:
-    """Return the newest state, and say what is to be known of it."""
-    require_files(folder, logs)
+def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
+    """Read the newest state, and say what is to be known of it."""
     with progress("snapshot") as advance:
-        znodes, damaged = newest_snapshot(folder, advance)
+        damaged = newest_snapshot(znodes, folder, advance)
     for sentence in damaged:
         print(f"coord: {sentence}", file=sys.stderr)
     if not has_logs(logs):
@@ -96,4 +93,3 @@ def _read(folder: Path, logs: Path) -> ZnodeTree:
             f" the logs end at 0x{znodes.zxid:x}: bring them all, or some changes are half there",
             file=sys.stderr,
         )
-    return znodes

@@ -17,17 +17,20 @@ from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
 from coord.storage.backups import Backup
 from coord.storage.catch_up import flush_all
+from coord.storage.mapped import release_pages, releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.tree import TreeStore
 from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, is_session, ttl_of
 
-FLUSHED_BYTES: Final = 64 << 20
+FLUSHED_BYTES: Final = 16 << 20
 """So much is put into memory between two flushes."""
 
 
 @contextmanager
-def converted(znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()) -> Iterator[Backup]:
-    """Make a backup of ZooKeeper's state; raises StorageError.
+def converted(
+    znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()
+) -> Iterator[Iterator[bytes]]:
+    """Make the pieces of a backup of ZooKeeper's state; raises StorageError.
 
     scratch: a folder in which as much room is needed as the state takes; all of it is removed.
     algorithms: what the passwords in its ACLs are hashed with.
@@ -38,7 +41,7 @@ def converted(znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()) -> 
             _put_all(store, znodes, algorithms)
             backup = Backup.begin(store, znodes.time_ms)
             assert backup is not None, "all was flushed"
-            yield backup
+            yield releasing(store, backup, every=32)
             backup.close()
         finally:
             store.close()
@@ -46,7 +49,7 @@ def converted(znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()) -> 
 
 def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> None:
     """Put ZooKeeper's state into an empty tree, as the first entry of a log."""
-    fades = any(ttl_of(znode.owner) for znode in znodes.znodes.values())
+    fades = znodes.has_ttl
     settings = Settings(FORMAT_LEVEL, b"", token_bytes(16), super_digest=None, ttl_nodes=fades)
     settings = settings.with_digest_algorithms(algorithms)
     configuration = Configuration(0, jute.encode(settings), "majority", ()).encode()
@@ -54,17 +57,18 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
     tree.zxid, tree.time_ms = max(znodes.zxid, znodes.newest_zxid), znodes.time_ms
     genesis.begin(tree, settings)
     # What it tells is of the old servers, and 3.4 does not have it.
-    znodes.znodes[b"/zookeeper"].names.add(b"config")
-    for path, znode in znodes.znodes.items():  # parents first
+    znodes.put_empty(CONFIG_PATH)
+    for path, znode in znodes.znodes():
         if path != CONFIG_PATH:
             tree.place(path, record_of(path, znode))
         if store.overlay_bytes > FLUSHED_BYTES:
             tree.save()
             flush_all(store, point, configuration)
+            release_pages(store)
     genesis.place_configuration(tree)
     sessions = SessionTable(tree)
-    for session in znodes.owners:
-        sessions.adopt(session, znodes.sessions.get(session, 0))
+    for session, timeout_ms in znodes.owners():
+        sessions.adopt(session, timeout_ms)
     tree.save()
     flush_all(store, point, configuration)
 
@@ -78,7 +82,7 @@ def record_of(path: bytes, znode: StoredZnode) -> bytes:
     elif znode.owner == CONTAINER_OWNER:
         kind = NodeKind.CONTAINER
     # There the count has 32 bits, and is negative after the first half of them.
-    creates, children = znode.creates & 0xFFFFFFFF, len(znode.names)
+    creates, children = znode.creates & 0xFFFFFFFF, znode.children
     cversion = int.from_bytes((2 * creates - children & 0xFFFFFFFF).to_bytes(4), signed=True)
     data = b"" if znode.data is None else znode.data
     stat = STAT.pack(

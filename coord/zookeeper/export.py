@@ -4,7 +4,7 @@ What is ephemeral stays out, since its sessions are over. /zookeeper/config is t
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
 from zlib import adler32
@@ -16,6 +16,7 @@ from coord.state.permissions import READ_ACL
 from coord.state.record import KIND_AT, NodeKind
 from coord.state.tree import DataTree
 from coord.storage.backups import read
+from coord.storage.mapped import releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.snapshots import SnapshotWriter
 from coord.storage.tree import TreeStore
@@ -63,7 +64,7 @@ class SnapshotFile:
         """Write all znodes; return how many."""
         acls, total = self._write_acls(store), DataTree(store).node_count
         count = 0
-        for path in _paths(store):
+        for path in releasing(store, _paths(store), _TOLD_EVERY):
             stored = store.get(path)
             assert stored is not None, "its parent names it"
             self._write(_buffer(b"" if path == ROOT else path) + _stored(path, stored, acls))
@@ -78,7 +79,7 @@ class SnapshotFile:
     def _write_acls(self, store: TreeStore) -> dict[bytes, int]:
         """Write each ACL once; return their numbers."""
         found = {READ_ACL: 1}
-        for path in _paths(store):
+        for path in releasing(store, _paths(store), _TOLD_EVERY):
             stored = store.get(path)
             assert stored is not None, "its parent names it"
             found.setdefault(znode.acl_of(stored), len(found) + 1)
@@ -94,15 +95,24 @@ class SnapshotFile:
 
 def _paths(store: TreeStore) -> Iterator[bytes]:
     """Go through the paths of all that is not ephemeral, parents first."""
-    waiting = [ROOT]
+    waiting = [iter([ROOT])]
     while waiting:
-        path = waiting.pop()
+        if (path := next(waiting[-1], None)) is None:
+            waiting.pop()
+            continue
         stored = store.get(path)
         assert stored is not None, "its parent names it"
         if stored[KIND_AT] != NodeKind.EPHEMERAL:
             yield path
             if znode.children_of(stored):
-                waiting += [child_of(path, name) for name in store.children(path)]
+                waiting.append(_children(store, path))
+
+
+def _children(store: TreeStore, path: bytes) -> Iterator[bytes]:
+    """Go through the paths of a znode's children, which may be millions."""
+    with closing(store.listing(path)) as listing:
+        while names := listing.take(_TOLD_EVERY):
+            yield from (child_of(path, name) for name in names)
 
 
 def _stored(path: bytes, stored: bytes, acls: dict[bytes, int]) -> bytes:

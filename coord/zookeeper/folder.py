@@ -55,20 +55,23 @@ def has_logs(folder: Path) -> bool:
     return bool(_numbered(folder, _LOG))
 
 
-def newest_snapshot(folder: Path, advance: Advance) -> tuple[ZnodeTree, list[str]]:
-    """Return what the newest whole snapshot holds, and a sentence about each damaged one.
+def newest_snapshot(tree: ZnodeTree, folder: Path, advance: Advance) -> list[str]:
+    """Read the newest whole snapshot into a tree; return a sentence about each damaged one.
 
-    As a new server, when there is none. Raises MissingFiles and OSError.
+    The tree is that of a new server when there is none. Raises MissingFiles and OSError.
     """
     damaged: list[str] = []
     for zxid, path in reversed(_numbered(folder, _SNAPSHOT)):
         try:
-            return read_snapshot(path, zxid, advance), damaged
+            read_snapshot(tree, path, zxid, advance)
         except DamagedFile as error:
             damaged.append(f"{error}; an older one is taken")
+        else:
+            return damaged
     if damaged:
         raise MissingFiles(f"{folder} holds no whole snapshot: {damaged[0].partition(';')[0]}")
-    return ZnodeTree.of_new_server(), damaged
+    tree.begin_as_new_server()
+    return damaged
 
 
 def follow_logs(tree: ZnodeTree, folder: Path, advance: Advance) -> None:

@@ -8,24 +8,25 @@ literals and copies of what stands before. Source: SnappyOutputStream.java of sn
 format_description.txt of google/snappy.
 """
 
-from typing import Final
+from collections.abc import Iterator
+from typing import BinaryIO, Final
 
 MAGIC: Final = b"\x82SNAPPY\0"
 _HEAD_SIZE: Final = 16
+_BLOCK_MAX: Final = 64 << 20
+"""No block is so long: ZooKeeper compresses 32 KiB at a time."""
 
 
-def expand(data: bytes) -> bytes:
-    """Return what was compressed; raises ValueError when that cannot be."""
-    if not data.startswith(MAGIC):
+def blocks_in(file: BinaryIO) -> Iterator[bytes]:
+    """Go through what was compressed; raises ValueError when that cannot be."""
+    if not file.read(_HEAD_SIZE).startswith(MAGIC):
         raise ValueError("it does not begin as Snappy does")
-    parts, at = [], _HEAD_SIZE
-    while at < len(data):
-        end = at + 4 + int.from_bytes(data[at : at + 4])
-        if end > len(data):
+    while head := file.read(4):
+        length = int.from_bytes(head)
+        block = file.read(min(length, _BLOCK_MAX))
+        if len(head) < 4 or len(block) < length:
             raise ValueError("its last block is cut short")
-        parts.append(_expanded(data[at + 4 : end]))
-        at = end
-    return b"".join(parts)
+        yield _expanded(block)
 
 
 def _expanded(block: bytes) -> bytes:

@@ -11,17 +11,15 @@ SnapStream.java, server/ReferenceCountedACLCache.java, server/DataTree.java.
 """
 
 import gzip
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import BinaryIO, Final
 from zlib import adler32
 from zlib import error as deflate_error
 
-import attrs
-
 from coord import jute
-from coord.jute import Buffer, Bytes, Int, Items, Long
 from coord.state.permissions import AclList
 from coord.state.record import OPEN_ACL
 from coord.zookeeper import snappy
@@ -32,123 +30,130 @@ MAGIC: Final = b"ZKSN"
 HEAD: Final = MAGIC + (2).to_bytes(4) + (-1).to_bytes(8, signed=True) + bytes(4)
 """What a snapshot without sessions begins with, its ACLs following."""
 STORED_STAT: Final = Struct(">qqqqqiiiqq")
-"""Number of the ACL, then what is kept of the Stat, as `_Stored` has it."""
+"""Number of the ACL, then what is kept of the Stat, as `StoredZnode` has it.
+
+Source: server/DataNode.java, data.StatPersisted.
+"""
 _HEAD_SIZE: Final = 16
+_SESSION: Final = Struct(">qi")
+_BLOCK_BYTES: Final = 1 << 20
+_LENGTH_MAX: Final = 256 << 20
+"""No path or data is so long: `jute.maxbuffer` is 1 MiB, and rarely some dozens."""
 _TOLD_EVERY: Final = 10_000
 """So many znodes are read between two words of progress."""
 _OPEN: Final = -1
 """Number of the ACL that everybody has everything with."""
 
 
-@attrs.frozen
-class _Session:
-    id: Long
-    timeout_ms: Int
+class _SnapshotStream:
+    """The bytes of a snapshot, of which one block is in memory; raises ValueError and EOFError."""
+
+    def __init__(self, blocks: Iterator[bytes]) -> None:
+        self._blocks = blocks
+        self._block = b""
+        self._at = 0
+        self._sum = adler32(b"")
+        """Of all before the block."""
+
+    @property
+    def checksum(self) -> int:
+        """Of all that was taken."""
+        return adler32(self._block[: self._at], self._sum)
+
+    def take(self, size: int) -> bytes:
+        if self._at + size > len(self._block):
+            self._fill(size)
+        self._at += size
+        return self._block[self._at - size : self._at]
+
+    def number(self, size: int = 4) -> int:
+        return int.from_bytes(self.take(size), signed=True)
+
+    def buffer(self) -> bytes | None:
+        length = self.number()
+        if not -1 <= length <= _LENGTH_MAX:
+            raise ValueError("no buffer has that length")
+        return None if length < 0 else self.take(length)
+
+    def acl(self) -> bytes:
+        """Take a vector<ACL>; return it as a znode has it."""
+        parts = [self.take(4)]
+        for _ in range(int.from_bytes(parts[0], signed=True)):
+            parts.append(self.take(4))
+            for text in (self.buffer(), self.buffer()):
+                parts += ((-1 if text is None else len(text)).to_bytes(4, signed=True), text or b"")
+        return stored_acl(jute.decode_all(AclList, b"".join(parts)).acls)
+
+    def _fill(self, size: int) -> None:
+        self._sum, parts = self.checksum, [self._block[self._at :]]
+        size -= len(parts[0])
+        while size > 0:
+            if (block := next(self._blocks, None)) is None:
+                raise EOFError
+            parts.append(block)
+            size -= len(block)
+        self._block, self._at = b"".join(parts), 0
 
 
-@attrs.frozen
-class _Beginning:
-    sessions: Items[_Session]
-    acl_count: Int
-
-
-@attrs.frozen
-class _NumberedAcl:
-    number: Long
-    acl: AclList
-
-
-@attrs.frozen
-class _Stored:
-    """A znode. Source: server/DataNode.java, data.StatPersisted."""
-
-    data: Buffer
-    acl: Long
-    czxid: Long
-    mzxid: Long
-    ctime: Long
-    mtime: Long
-    version: Int
-    cversion: Int
-    aversion: Int
-    owner: Long
-    pzxid: Long
-
-
-@attrs.frozen
-class _Path:
-    path: Bytes
-
-
-@attrs.frozen
-class _Seal:
-    checksum: Long
-
-
-def read_snapshot(path: Path, zxid: int, advance: Callable[[int, int], None]) -> ZnodeTree:
-    """Return what a snapshot holds; raises DamagedFile and OSError.
+def read_snapshot(
+    tree: ZnodeTree, path: Path, zxid: int, advance: Callable[[int, int], None]
+) -> None:
+    """Let a tree hold what a snapshot does, and nothing else; raises DamagedFile and OSError.
 
     advance: is told how many of how many bytes are read.
     """
+    status = path.stat()
+    tree.clear()
     try:
-        data = _expanded(path)
-        if not data.startswith(MAGIC):
-            raise DamagedFile(f"{path} is no snapshot of ZooKeeper")
-        tree, end = _tree_in(data, advance)
-        checksum = jute.decode(_Seal, data, end)[0].checksum
-    except (EOFError, ValueError, KeyError, gzip.BadGzipFile, deflate_error) as error:
+        with path.open("rb") as file:
+            blocks = _blocks_in(file, path.suffix)
+            stream = _SnapshotStream(blocks)
+            if stream.take(len(MAGIC)) != MAGIC:
+                raise DamagedFile(f"{path} is no snapshot of ZooKeeper")
+            _read_beginning(tree, stream)
+            _read_znodes(tree, stream, lambda: advance(file.tell(), status.st_size))
+            is_right = stream.checksum == stream.number(8)
+            for _block in blocks:  # what compresses has checks of its own
+                pass
+    except (EOFError, ValueError, gzip.BadGzipFile, deflate_error) as error:
         if isinstance(error, DamagedFile):
             raise
         raise DamagedFile(f"{path} is damaged, or was not written to its end") from error
-    if checksum != adler32(memoryview(data)[:end]):
+    if not is_right:
         raise DamagedFile(f"{path} is damaged: its checksum is wrong")
-    tree.zxid, tree.time_ms = zxid, path.stat().st_mtime_ns // 1_000_000
-    return tree
+    tree.zxid, tree.time_ms = zxid, status.st_mtime_ns // 1_000_000
 
 
-def _expanded(path: Path) -> bytes:
-    data = path.read_bytes()
-    expand = {".gz": gzip.decompress, ".snappy": snappy.expand}.get(path.suffix)
-    return data if expand is None else expand(data)
+def _blocks_in(file: BinaryIO, suffix: str) -> Iterator[bytes]:
+    if suffix == ".snappy":
+        return snappy.blocks_in(file)
+    expanded = gzip.GzipFile(fileobj=file) if suffix == ".gz" else file
+    return iter(partial(expanded.read, _BLOCK_BYTES), b"")
 
 
-def _tree_in(data: bytes, advance: Callable[[int, int], None]) -> tuple[ZnodeTree, int]:
-    """Return all znodes, and where they end."""
-    tree = ZnodeTree()
-    beginning, at = jute.decode(_Beginning, data, _HEAD_SIZE)
-    tree.sessions = {each.id: each.timeout_ms for each in beginning.sessions}
-    acls = {_OPEN: OPEN_ACL}
-    for _ in range(beginning.acl_count):
-        numbered, at = jute.decode(_NumberedAcl, data, at)
-        acls[numbered.number] = stored_acl(numbered.acl.acls)
-    while True:
-        path, at = _path_at(data, at)
-        if path == b"/":
-            return tree, at
-        stored, at = jute.decode(_Stored, data, at)
-        tree.put(path or b"/", _znode(stored, acls))
-        if len(tree.znodes) % _TOLD_EVERY == 0:
-            advance(at, len(data))
+def _read_beginning(tree: ZnodeTree, stream: _SnapshotStream) -> None:
+    """Read the sessions and the ACLs."""
+    stream.take(_HEAD_SIZE - len(MAGIC))
+    for _ in range(stream.number()):
+        tree.open_session(*_SESSION.unpack(stream.take(_SESSION.size)))
+    tree.number_acl(_OPEN, OPEN_ACL)
+    for _ in range(stream.number()):
+        tree.number_acl(stream.number(8), stream.acl())
 
 
-def _path_at(data: bytes, at: int) -> tuple[bytes, int]:
-    read, end = jute.decode(_Path, data, at)
-    return read.path, end
-
-
-def _znode(stored: _Stored, acls: dict[int, bytes]) -> StoredZnode:
-    # A server that wrote while it was changed may have lost an ACL: the log has it again.
-    acl = acls.get(stored.acl, SEALED_ACL)
-    return StoredZnode(
-        stored.data,
-        acl,
-        stored.czxid,
-        stored.mzxid,
-        stored.ctime,
-        stored.mtime,
-        stored.version,
-        stored.cversion,
-        stored.aversion,
-        stored.owner,
-        stored.pzxid,
-    )
+def _read_znodes(tree: ZnodeTree, stream: _SnapshotStream, tell: Callable[[], None]) -> None:
+    count, known_parent, known_number, acl = 0, None, _OPEN, OPEN_ACL
+    while (path := stream.buffer() or b"") != b"/":
+        data = stream.buffer()
+        number, *stat = STORED_STAT.unpack(stream.take(STORED_STAT.size))
+        if number != known_number:
+            # A server that wrote while it was changed may have lost an ACL: the log has it again.
+            known_number, acl = number, tree.numbered_acl(number) or SEALED_ACL
+        if path and (parent := path.rpartition(b"/")[0]) != known_parent:
+            if not path.startswith(b"/") or not tree.has(parent):
+                raise ValueError("a znode comes before its parent")
+            known_parent = parent
+        tree.put(path, StoredZnode(data, acl, *stat))
+        count += 1
+        if count % _TOLD_EVERY == 0:
+            tell()

@@ -1,7 +1,9 @@
-"""ZooKeeper's znodes in memory: what a snapshot holds, brought up to date by transactions.
+"""ZooKeeper's znodes: what a snapshot holds, brought up to date by transactions.
 
 ZooKeeper writes a snapshot while it serves. So a snapshot is of no moment: it has parts of what was
 changed after the zxid in its name, and all transactions from there on are applied to it once more.
+
+They are kept in a scratch file of SQLite, whose cache is all the memory that they take.
 
 Rules
 
@@ -14,14 +16,22 @@ Rules
 Source: processTxn, createNode and deleteNode in server/DataTree.java; server/EphemeralType.java.
 """
 
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from functools import lru_cache
-from typing import Final, Self
+from itertools import groupby
+from operator import attrgetter
+from pathlib import Path
+from typing import Final
 
 import attrs
 
 from coord import jute
 from coord.state.permissions import SUPER, AclList
 from coord.state.record import OPEN_ACL
+from coord.storage.environment import failure
+from coord.storage.scratch import scratch_folder
 from coord.wire.numbers import OpCode, Permission
 from coord.wire.records import Acl
 from coord.zookeeper.transactions import (
@@ -46,6 +56,22 @@ _TTL_MAX: Final = (1 << 40) - 1
 _TTL_MARKS: Final = (TTL_OWNER >> 40, CONTAINER_OWNER >> 40)
 SEALED_ACL: Final = jute.encode(AclList((Acl(Permission.ALL, SUPER),)))
 """Of a znode whose own ACL is lost: for the super user alone."""
+_FIELDS: Final = "data, acl, czxid, mzxid, ctime, mtime, version, creates, aversion, owner, pzxid"
+_SCHEMA: Final = f"""
+    PRAGMA journal_mode = OFF;
+    PRAGMA synchronous = OFF;
+    PRAGMA cache_size = -16384;
+    CREATE TABLE znodes (parent, name, session, {_FIELDS}, UNIQUE (parent, name));
+    CREATE INDEX ephemerals ON znodes (session) WHERE session IS NOT NULL;
+    CREATE TABLE sessions (id INTEGER PRIMARY KEY, timeout_ms);
+    CREATE TABLE acls (number INTEGER PRIMARY KEY, acl);
+    BEGIN;
+"""
+"""The cache has 16 MiB. The children of the root have the empty parent; so has the root, whose name
+is empty, too. So the order of the index has parents first."""
+_AT: Final = "WHERE parent = ? AND name = ?"
+_PUT: Final = "REPLACE INTO znodes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+_fields_of: Final = attrgetter(*_FIELDS.split(", "))
 
 
 @attrs.define(eq=False)
@@ -66,41 +92,83 @@ class StoredZnode:
     owner: int
     """A session, or what stands for a container or a time to live; 0: neither."""
     pzxid: int
-    names: set[bytes] = attrs.field(factory=set)
-    """Of its children."""
+    children: int = 0
+    """How many it has; `ZnodeTree.znodes` counts them."""
 
 
 class ZnodeTree:
     """All znodes and sessions, by their paths and ids."""
 
-    def __init__(self) -> None:
+    def __init__(self, database: sqlite3.Connection) -> None:
+        """Use `scratch_tree`."""
         self.zxid = 0
         """Of the last transaction that is in it."""
         self.time_ms = 0
         """When that was; 0: not known."""
-        self.znodes: dict[bytes, StoredZnode] = {}
-        """The root is `/`."""
-        self.sessions: dict[int, int] = {}
-        """Session -> its timeout in ms."""
-        self._ephemerals: dict[int, set[bytes]] = {}
+        database.executescript(_SCHEMA)
+        self._run = database.execute
 
-    @classmethod
-    def of_new_server(cls) -> Self:
-        """Return what a server begins with."""
-        tree = cls()
+    def clear(self) -> None:
+        """Remove all znodes, sessions and ACLs."""
+        for table in ("znodes", "sessions", "acls"):
+            self._run(f"DELETE FROM {table}")
+
+    def begin_as_new_server(self) -> None:
+        """Put what a server begins with."""
         for path in (b"/", b"/zookeeper", b"/zookeeper/quota"):
-            tree.put(path, StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, 0, 0, 0, 0))
-        return tree
+            self.put_empty(path)
+
+    def znodes(self) -> Iterator[tuple[bytes, StoredZnode]]:
+        """Go through all paths and znodes, parents first; the root is `/`."""
+        rows = self._run(f"""
+            SELECT parent, name, {_FIELDS}, (
+                SELECT count(*) FROM znodes AS child WHERE child.name > x'' AND child.parent =
+                CASE znodes.name WHEN x'' THEN x''
+                ELSE CAST(znodes.parent || '/' || znodes.name AS BLOB) END
+            ) FROM znodes ORDER BY parent, name
+        """)
+        for parent, name, *fields in rows:
+            yield parent + b"/" + name, StoredZnode(*fields)
+
+    def acls(self) -> Iterator[bytes]:
+        """Go through the ACLs that znodes have; one may come more than once."""
+        return (
+            acl for acl, _same in groupby(acl for (acl,) in self._run("SELECT acl FROM znodes"))
+        )
 
     @property
     def newest_zxid(self) -> int:
         """The newest one in any znode: after `zxid`, where transactions are missing."""
-        return max(max(each.mzxid, each.pzxid) for each in self.znodes.values())
+        return self._run("SELECT max(max(mzxid, pzxid)) FROM znodes").fetchone()[0] or 0
 
     @property
-    def owners(self) -> list[int]:
-        """The sessions that have ephemeral znodes."""
-        return sorted(session for session, paths in self._ephemerals.items() if paths)
+    def has_ttl(self) -> bool:
+        """Whether any znode has a time to live."""
+        return any(ttl_of(owner) for (owner,) in self._run("SELECT owner FROM znodes WHERE owner"))
+
+    def owners(self) -> Iterator[tuple[int, int]]:
+        """Go through the sessions that have ephemeral znodes, with their timeouts in ms or 0."""
+        return self._run("""
+            SELECT session, coalesce((SELECT timeout_ms FROM sessions WHERE id = session), 0)
+            FROM znodes WHERE session IS NOT NULL GROUP BY session ORDER BY session
+        """)
+
+    def open_session(self, session: int, timeout_ms: int) -> None:
+        """Note a session."""
+        self._run("REPLACE INTO sessions VALUES (?, ?)", (session, timeout_ms))
+
+    def number_acl(self, number: int, acl: bytes) -> None:
+        """Note the number by which a snapshot names an ACL."""
+        self._run("REPLACE INTO acls VALUES (?, ?)", (number, acl))
+
+    def numbered_acl(self, number: int) -> bytes | None:
+        """Return the ACL that a snapshot names by a number."""
+        found = self._run("SELECT acl FROM acls WHERE number = ?", (number,)).fetchone()
+        return None if found is None else bytes(found[0])
+
+    def has(self, path: bytes) -> bool:
+        """Whether a znode is there."""
+        return self._run(f"SELECT 1 FROM znodes {_AT}", _key(path)).fetchone() is not None
 
     def apply(self, transaction: LoggedTransaction) -> None:
         """Do once more what a transaction did."""
@@ -110,12 +178,12 @@ class ZnodeTree:
 
     def put(self, path: bytes, znode: StoredZnode) -> None:
         """Place a znode below a parent that is there."""
-        self.znodes[path] = znode
-        if path != b"/":
-            parent, _, name = path.rpartition(b"/")
-            self.znodes[parent or b"/"].names.add(name)
-        if is_session(znode.owner):
-            self._ephemerals.setdefault(znode.owner, set()).add(path)
+        session = znode.owner if is_session(znode.owner) else None
+        self._run(_PUT, (*_key(path), session, *_fields_of(znode)))
+
+    def put_empty(self, path: bytes) -> None:
+        """Place a znode as a new server has its own."""
+        self.put(path, StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
     def _apply(self, header: Header, kind: int, body: bytes) -> None:
         match kind:
@@ -136,7 +204,7 @@ class ZnodeTree:
             case OpCode.MULTI:
                 self._apply_all(header, jute.decode(Multi, body)[0])
             case OpCode.CREATE_SESSION:
-                self.sessions[header.session] = jute.decode(OpenSession, body)[0].timeout_ms
+                self.open_session(header.session, jute.decode(OpenSession, body)[0].timeout_ms)
             case OpCode.CLOSE_SESSION:
                 self._close(header, body)
             case _:  # a check, or the error of what was refused
@@ -151,48 +219,40 @@ class ZnodeTree:
         self, header: Header, created: Create | CreateContainer | CreateTtl, owner: int
     ) -> None:
         path, zxid, time_ms = created.path, header.zxid, header.time_ms
-        parent = self._parent(path)
-        if parent is None:
+        if not self._change_below(path, zxid, created.creates):
             return
-        parent.creates = max(parent.creates, created.creates)
-        parent.pzxid = max(parent.pzxid, zxid)
-        self._remove(path)
+        self._remove_descendants(path)
         acl = stored_acl(created.acl)
         born = StoredZnode(created.data, acl, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, zxid)
         self.put(path, born)
 
     def _delete(self, path: bytes, zxid: int) -> None:
-        parent = self._parent(path)
-        if parent is not None:
-            parent.pzxid = max(parent.pzxid, zxid)
-            self._remove(path)
+        if self._change_below(path, zxid):
+            self._remove_descendants(path)
+            self._run(f"DELETE FROM znodes {_AT}", _key(path))
 
-    def _remove(self, path: bytes) -> None:
-        """Remove a znode, if it is there, with all below it (rule 2)."""
-        znode = self.znodes.pop(path, None)
-        if znode is None:
-            return
-        if is_session(znode.owner):
-            self._ephemerals[znode.owner].discard(path)
-        for name in list(znode.names):
-            self._remove(path + b"/" + name)
-        parent = self._parent(path)
-        if parent is not None:
-            parent.names.discard(path.rpartition(b"/")[2])
+    def _change_below(self, path: bytes, zxid: int, creates: int = -(1 << 31)) -> bool:
+        """Note in the parent of a znode that its children change; return whether it is there."""
+        change = f"UPDATE znodes SET pzxid = max(pzxid, ?), creates = max(creates, ?) {_AT}"
+        return self._run(change, (zxid, creates, *_key(_key(path)[0]))).rowcount > 0
 
-    def _parent(self, path: bytes) -> StoredZnode | None:
-        return self.znodes.get(path.rpartition(b"/")[0] or b"/")
+    def _remove_descendants(self, path: bytes) -> None:
+        """Remove all below a znode (rule 2), which is nothing where it has no child."""
+        if self._run("DELETE FROM znodes WHERE parent = ?", (path,)).rowcount:
+            deeper = path + b"/", path + b"0"  # the character after the slash
+            self._run("DELETE FROM znodes WHERE parent >= ? AND parent < ?", deeper)
 
     def _set_data(self, header: Header, changed: SetData) -> None:
-        znode = self.znodes.get(changed.path)
-        if znode is not None:
-            znode.data, znode.version = changed.data, changed.version
-            znode.mzxid, znode.mtime = header.zxid, header.time_ms
+        self._run(
+            f"UPDATE znodes SET data = ?, version = ?, mzxid = ?, mtime = ? {_AT}",
+            (changed.data, changed.version, header.zxid, header.time_ms, *_key(changed.path)),
+        )
 
     def _set_acl(self, changed: SetAcl) -> None:
-        znode = self.znodes.get(changed.path)
-        if znode is not None:
-            znode.acl, znode.aversion = stored_acl(changed.acl), changed.version
+        self._run(
+            f"UPDATE znodes SET acl = ?, aversion = ? {_AT}",
+            (stored_acl(changed.acl), changed.version, *_key(changed.path)),
+        )
 
     def _close(self, header: Header, body: bytes) -> None:
         """End a session; what it named itself is there also where the snapshot has lost it."""
@@ -200,9 +260,27 @@ class ZnodeTree:
             named = jute.decode(CloseSession, body)[0].paths
         except jute.DecodeError:
             named = ()  # as of older servers
-        self.sessions.pop(header.session, None)
-        for path in {*named, *self._ephemerals.get(header.session, ())}:
+        self._run("DELETE FROM sessions WHERE id = ?", (header.session,))
+        owned = self._run("SELECT parent, name FROM znodes WHERE session = ?", (header.session,))
+        for path in {*named, *(parent + b"/" + name for parent, name in owned)}:
             self._delete(path, header.zxid)
+
+
+@contextmanager
+def scratch_tree(place: Path) -> Iterator[ZnodeTree]:
+    """Make an empty tree in a folder below `place`, and remove it; raises StorageError, OSError."""
+    with scratch_folder(".import-", place) as folder:
+        try:
+            with closing(sqlite3.connect(folder / "znodes", isolation_level=None)) as database:
+                yield ZnodeTree(database)
+        except sqlite3.OperationalError as error:
+            raise failure(OSError(str(error)), place) from error
+
+
+def _key(path: bytes) -> tuple[bytes, bytes]:
+    """Return the parent and the name; the root may be written `/` or as nothing."""
+    parent, _, name = path.rpartition(b"/")
+    return parent, name
 
 
 @lru_cache(1024)

@@ -15,6 +15,7 @@ from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
 from coord.zookeeper.backup import record_of
 from coord.zookeeper.folder import follow_logs, newest_snapshot
+from coord.zookeeper.tree import scratch_tree
 from tests.ensemble import frames
 from tests.ensemble.commands import coord_here
 from tests.ensemble.conftest import require_zookeeper
@@ -159,9 +160,10 @@ def test_sequence_numbers_containers_and_times_to_live_go_on(new, requests, answ
 
 
 def znodes(folder):
-    tree, _ = newest_snapshot(folder, lambda *_: None)
-    follow_logs(tree, folder, lambda *_: None)
-    return {path: record_of(path, znode) for path, znode in tree.znodes.items()}
+    with scratch_tree(folder.parent) as tree:
+        newest_snapshot(tree, folder, lambda *_: None)
+        follow_logs(tree, folder, lambda *_: None)
+        return {path: record_of(path, znode) for path, znode in tree.znodes()}
 
 
 def files(folder, kind):
@@ -211,11 +213,13 @@ def test_a_server_may_have_fallen_at_any_moment(disk, folder, change, lost, said
 
 
 def test_a_snapshot_alone_will_do_and_so_will_one_that_is_newer_than_the_logs(folder):
-    tree, _ = newest_snapshot(folder, lambda *_: None)
+    with scratch_tree(folder.parent) as tree:
+        newest_snapshot(tree, folder, lambda *_: None)
+        newest_zxid = max(tree.zxid, tree.newest_zxid)
     for log in reversed(files(folder, "log")):
         log.unlink()
         if int(log.suffix[1:], 16) <= tree.zxid:
-            assert imported(folder).startswith(f"zxid 0x{max(tree.zxid, tree.newest_zxid):x}, ")
+            assert imported(folder).startswith(f"zxid 0x{newest_zxid:x}, ")
 
 
 def test_a_snapshot_written_during_changes_whose_log_is_lost_is_told(folder):

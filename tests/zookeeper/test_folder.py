@@ -1,13 +1,18 @@
 """Folders of ZooKeeper: what is compressed is read, and what is lacking is told."""
 
+import gzip
+import tracemalloc
 from base64 import b64decode
+from zlib import adler32
 
 import pytest
 from click.testing import CliRunner
 
 from coord.cli.importing import import_
-from coord.zookeeper.snapshots import read_snapshot
+from coord.zookeeper import backup
+from coord.zookeeper.snapshots import HEAD, STORED_STAT, read_snapshot
 from coord.zookeeper.transactions import DamagedFile
+from coord.zookeeper.tree import scratch_tree
 
 SNAPPY = b64decode(
     "glNOQVBQWQAAAAABAAAAAQAAAJ7JAyBaS1NOAAAAAv8NAQAACQEAAQkHBQgBDAEEPAV3b3JsZAAAAAZhbnlvbmUNIwAA"
@@ -40,9 +45,41 @@ def test_a_folder_without_its_snapshots_or_logs_is_told(tmp_path, files, status,
 def test_a_snapshot_may_be_compressed_with_snappy_and_is_none_when_it_is_cut_short(tmp_path):
     path = tmp_path / "snapshot.0.snappy"
     path.write_bytes(SNAPPY)
-    tree = read_snapshot(path, 0, lambda *_: None)
-    assert sorted(tree.znodes) == [b"/", b"/zookeeper", b"/zookeeper/config", b"/zookeeper/quota"]
-    for length in range(len(SNAPPY)):
-        path.write_bytes(SNAPPY[:length])
-        with pytest.raises(DamagedFile):
-            read_snapshot(path, 0, lambda *_: None)
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, lambda *_: None)
+        found = [(each, znode.children) for each, znode in tree.znodes()]
+        assert found == [
+            (b"/", 1),
+            (b"/zookeeper", 2),
+            (b"/zookeeper/config", 0),
+            (b"/zookeeper/quota", 0),
+        ]
+        for length in range(len(SNAPPY)):
+            path.write_bytes(SNAPPY[:length])
+            with pytest.raises(DamagedFile):
+                read_snapshot(tree, path, 0, lambda *_: None)
+
+
+def snapshot_of(count, size):
+    """So many znodes of a size, below the root."""
+    stat = STORED_STAT.pack(-1, *[0] * 9)
+    paths = [b"", b"/zookeeper", *(b"/%d" % number for number in range(count))]
+    znodes = (
+        len(path).to_bytes(4) + path + size.to_bytes(4) + bytes(size) + stat for path in paths
+    )
+    data = HEAD + bytes(4) + b"".join(znodes) + b"\0\0\0\1/"
+    return data + adler32(data).to_bytes(8) + b"\0\0\0\1/"
+
+
+@pytest.mark.parametrize("suffix", ["", ".gz"])
+def test_an_import_does_not_hold_the_snapshot_in_memory(tmp_path, monkeypatch, suffix):
+    monkeypatch.setattr(backup, "FLUSHED_BYTES", 1 << 20)
+    data = snapshot_of(1000, 30_000)
+    (tmp_path / f"snapshot.0{suffix}").write_bytes(gzip.compress(data, 1) if suffix else data)
+    tracemalloc.start()
+    done = CliRunner().invoke(import_, [str(tmp_path), str(tmp_path / "backup")])
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert "1003 znodes" in done.output
+    assert peak < len(data) / 2
+    assert not list(tmp_path.glob(".*"))
