@@ -6,8 +6,12 @@ Rules (numbers are referred to in the code):
    for their requests would only pile up. So do those of `local_sessions`, which take no write.
 2. After a while without a lease the replica is read-only. Those that wait, and those that come, are
    closed without a word, so that they try another replica; but for those that said in their
-   ConnectRequest that reading is enough.
-3. A session of the ensemble is not resumed at a read-only replica: it may live or be over.
+   ConnectRequest that reading is enough. Such clients that have a session here are closed too,
+   so that they come back to read.
+3. A read-only replica lets a client read under the session that it has, and promises nothing of
+   that session: it may live or be over. So a session that owns an ephemeral znode is turned away,
+   for kazoo and Curator take a lock for held while they are connected. A session that has ended,
+   or that another replica knew alone, is refused as expired, and its client begins a new one.
 4. No client sees a state older than the one that it saw last. Who is ahead gets its session by a
    write, also with `local_sessions`: when that is applied here, so is all that the ensemble had
    done before. Who is still ahead then comes from another ensemble, whose place this one has
@@ -24,12 +28,13 @@ quorum/ReadOnlyZooKeeperServer.java.
 """
 
 import hmac
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
 from typing import Final
 
 from coord import jute
 from coord.operations.batch import encode_operation, encode_request, operation_head, overtaken
+from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import AttachRequest, ExpireRequest, Internal
 from coord.operations.table import KINDS, RequestKind
@@ -38,11 +43,12 @@ from coord.replica.leases import ReplicaLease
 from coord.replica.local_sessions import LocalSessions, is_withdrawn
 from coord.replica.origin import Origin
 from coord.replica.throttle import Throttle
-from coord.state.sessions import password_of
+from coord.state.sessions import BARRED, LOCAL_IDS, password_of
 from coord.wire.errors import NotReadOnly
 from coord.wire.frames import encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.wire.requests import GetEphemeralsRequest
 
 SAID_AGAIN_MS: Final = 600_000
 """A refusal that was not seen for so long is said again."""
@@ -116,9 +122,9 @@ def id_of(replica: int, start: int, number: int) -> int:
 class ReadOnly:
     """The connections of clients that only read, at a replica without a lease.
 
-    Such a connection belongs to no session of the ensemble, and nothing is kept of it once it is
-    closed: it gets an id from a range of its own and a password that any replica without a lease
-    accepts again. It has no writes in flight, so every request is answered as it comes.
+    Such a connection keeps no session alive, and nothing is kept of it once it is closed. A client
+    without a session gets an id from a range of its own and a password that any replica without a
+    lease accepts again. It has no writes in flight, so every request is answered as it comes.
     """
 
     def __init__(
@@ -197,6 +203,8 @@ NOTHING: Final = encode_operation(
     operation_head(0, 0, ()), encode_request(Internal.EXPIRE, jute.encode(ExpireRequest(0, 0)))
 )
 """A write that does nothing: nobody's session ends."""
+_ALL_EPHEMERALS: Final = bytes(_request.size) + jute.encode(GetEphemeralsRequest("/"))
+_NO_PATHS: Final = bytes(4)
 
 
 class Admission:
@@ -239,13 +247,12 @@ class Admission:
         """A client asks for a session, new or known."""
         least_ms, greatest_ms = self.timeouts_ms
         resumed_zxid = request.last_zxid_seen if request.session_id else 0
-        connection.ask_for_session(
-            min(max(request.timeout_ms, least_ms), greatest_ms), resumed_zxid
-        )
+        timeout_ms = min(max(request.timeout_ms, least_ms), greatest_ms)
+        connection.ask_for_session(timeout_ms, resumed_zxid, read_only=bool(request.read_only))
         if not self._is_decided(connection, request, state, now_ms):
             self.waiting.append((connection, request))
 
-    def tick(self, state: StateMachine, now_ms: int) -> None:
+    def tick(self, state: StateMachine, connections: Iterable[Connection], now_ms: int) -> None:
         """Time has passed: look at the lease, and at those that had to wait."""
         if self._lease.holds(now_ms):
             self._lost_ms = -1
@@ -254,7 +261,7 @@ class Admission:
         elif self._lost_ms < 0:
             self._lost_ms = now_ms
         elif now_ms - self._lost_ms > self._read_only_after_ms and state.is_founded:
-            self.is_read_only = True
+            self._begin_reading(state, connections)
         self.read_only.tick(now_ms)
         waiting, self.waiting = self.waiting, []
         for connection, request in waiting:
@@ -274,6 +281,20 @@ class Admission:
         self.waiting.clear()
         self._lost_ms = now_ms
         self._end_reading()
+
+    def _begin_reading(self, state: StateMachine, connections: Iterable[Connection]) -> None:
+        """Close those that wait for their ATTACH, and those that can come back to read (rule 2)."""
+        if self.is_read_only:
+            return
+        self.is_read_only = True
+        for connection in connections:
+            if connection.ending:
+                continue
+            if not connection.session_id:
+                if connection.queue:
+                    self.turn_away(connection)
+            elif connection.accepts_read_only and self._owns_nothing(connection.session_id, state):
+                self.turn_away(connection)
 
     def _end_reading(self) -> None:
         if self.is_read_only:
@@ -308,22 +329,45 @@ class Admission:
     ) -> None:
         session_id = request.session_id
         is_ahead = request.last_zxid_seen > state.zxid
-        if not request.read_only or is_ahead or 0 != session_id < ID_RANGE:
-            self.turn_away(connection)  # rules 2, 4 and 3
+        if not request.read_only or is_ahead:
+            self.turn_away(connection)  # rules 2 and 4
             return
         key = state.settings.password_key
         if session_id == 0:
             self._numbered += 1
             session_id = id_of(self._origin.replica, self._origin.start, self._numbered)
-        elif not hmac.compare_digest(password_of(key, session_id), request.password or b""):
+        elif self._is_expired(request, state):
             connection.write(connection.protocol.refuse())
             connection.finish()
+            return
+        elif not self._owns_nothing(session_id, state):
+            self.turn_away(connection)  # rule 3
             return
         password = password_of(key, session_id)
         response = ConnectResponse(0, connection.timeout_ms, session_id, password, read_only=True)
         self.read_only.add(connection, now_ms)
         connection.write(connection.protocol.accept(response))
         self._received(connection, b"")
+
+    def _is_expired(self, request: ConnectRequest, state: StateMachine) -> bool:
+        """Whether a read-only replica can tell that a client will not get its session back."""
+        session_id = request.session_id
+        password = password_of(state.settings.password_key, session_id)
+        if not hmac.compare_digest(password, request.password or b""):
+            return True
+        if (session := state.session(session_id)) is not None:
+            return session.attachment == BARRED
+        if session_id in LOCAL_IDS:
+            return session_id not in self.local
+        # A client that has had a reply is not ahead of this state, so its session began before.
+        return session_id < ID_RANGE and request.last_zxid_seen > 0
+
+    def _owns_nothing(self, session_id: int, state: StateMachine) -> bool:
+        """Whether this replica knows a session, and of no ephemeral znode of it."""
+        if state.session(session_id) is None:
+            return session_id >= ID_RANGE or session_id in self.local
+        owner = Caller(session_id, (), None, lambda _event, _path, _zxid: None)
+        return state.answer(owner, OpCode.GET_EPHEMERALS, _ALL_EPHEMERALS) == _NO_PATHS
 
 
 def _as_sent_again(operation: bytes, request: InFlightRequest | None) -> bytes:

@@ -193,6 +193,7 @@ class BackPressure:
         passed_ms = min(now_ms - self._looked_ms, STEP_MS)
         self._looked_ms = now_ms
         self._parked_bytes = sum([connection.queue_bytes for connection in self.waiting])
+        has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []
         for connection in list(self.waiting):
             if connection.session_id and connection.is_heard():
@@ -200,6 +201,6 @@ class BackPressure:
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):
                 self._cut_off(connection, "it takes nothing of what is sent to it")  # rule 6
-            elif stuck_ms and connection.paused and self._parked_bytes < PARKED_BYTES_MAX:
+            elif stuck_ms and connection.paused and not connection.stops and has_room:
                 connection.read_on()  # rule 4
         return heard

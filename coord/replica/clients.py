@@ -40,6 +40,7 @@ from coord.replica.local_sessions import LocalSessions
 from coord.replica.measurements import Latency
 from coord.replica.origin import Origin
 from coord.replica.outbox import Listings, Transport, reply_of
+from coord.replica.reconfig_replies import ReconfigReplies
 from coord.state.genesis import CONFIG_PATH
 from coord.state.permissions import may_read
 from coord.state.watches import WatchTable
@@ -128,6 +129,7 @@ class Clients(Audience):
         )
         self.admission.turn_away = self._turn_away
         self.pending_changes = PendingChanges()
+        self._reconfig_replies = ReconfigReplies(self.barrier_passed, self.back_pressure)
         self.commands: list[tuple[Connection, str]] = []
         """Four-letter words that are not answered yet."""
         self._listings = Listings(self.back_pressure.sliced)
@@ -135,6 +137,10 @@ class Clients(Audience):
         """Requests and replies of connections that are gone; those of living ones stand in them."""
         self.latency = Latency()
         self.disk_reserve = DiskReserve()
+        self._take_defaults()
+
+    def _take_defaults(self) -> None:
+        """Set what the replica's settings may change."""
         self.audit: Audit | None = None
         """Takes what is told of each write; None: nothing is."""
         self.request_bytes_max = FRAME_BYTES_MAX  # who sends a longer one is cut off
@@ -168,6 +174,7 @@ class Clients(Audience):
         self.watches.drop(connection)
         self.late_pings.forget(connection)
         self.read_only.forget(connection)
+        self.admission.local.closed(connection)
         self._listings.closed(connection)
 
     def received(self, connection: Connection, data: bytes) -> None:
@@ -429,7 +436,8 @@ class Clients(Audience):
 
     def tick(self) -> None:
         """Time has passed: attach clients that had to wait, cut those that are overdue."""
-        self.admission.tick(self.machine, self.now_ms)
+        self.admission.tick(self.machine, self.connections, self.now_ms)
+        self._reconfig_replies.tick(self.now_ms)
         for session in self.back_pressure.tick(self.now_ms):
             self.touched.add(session)
             if (connection := self.attached.get(session)) is not None:
@@ -552,13 +560,18 @@ class Clients(Audience):
         connection = request.connection
         if connection.close_when_sent:
             return
-        if not error and request.opcode == RECONFIG:
+        is_reconfigured = not error and request.opcode == RECONFIG
+        if is_reconfigured:
             frame = REQUEST.pack(request.xid, GET_DATA) + jute.encode(CONFIGURATION)
             answer = self.machine.answer(connection.caller, GET_DATA, frame)
             assert isinstance(answer, bytes), "data is never too wide"
             body = answer
         self._audit(request, self.machine.zxid, error, body)
-        self._answered_by_leader(request, error, body)
+        # A replica that is no member any more is about to end.
+        if is_reconfigured and b"server.%d=" % self.origin.replica in body:
+            self._reconfig_replies.add(request, body, self.now_ms)
+        else:
+            self._answered_by_leader(request, error, body)
 
     def _answered_by_leader(self, request: InFlightRequest, error: int, body: bytes) -> None:
         connection = request.connection

@@ -83,6 +83,7 @@ class Connection(Outbox):
     """State of one client connection; the driver moves its bytes."""
 
     __slots__ = (
+        "accepts_read_only",
         "address",
         "attachment",
         "caller",
@@ -106,6 +107,7 @@ class Connection(Outbox):
         "received_count",
         "resumed_zxid",
         "session_id",
+        "stops",
         "sync",
         "timeout_ms",
         "unread_bytes",
@@ -142,6 +144,8 @@ class Connection(Outbox):
         """Those requests; they count in `queue_bytes`."""
         self.paused = False
         """Whether reading from it is stopped."""
+        self.stops = 0
+        """For how many reasons it is not read from, beside its own budget."""
         self.unread_bytes = 0
         """What waited in the socket at the last look, while it was not read from."""
         # Its end comes in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each includes those
@@ -160,6 +164,8 @@ class Connection(Outbox):
         """What its client has seen in the session that it resumes."""
         self.is_local = False
         """Whether this replica knows its session alone; see `local_sessions`."""
+        self.accepts_read_only = False
+        """Whether its client has said that reading is enough."""
         self.is_read_only = False
         """Whether its client was admitted without a session, to read; see `admission`."""
         self.head = b""
@@ -169,10 +175,11 @@ class Connection(Outbox):
 
     # -------------------------------------------------------------------------------- its session
 
-    def ask_for_session(self, timeout_ms: int, resumed_zxid: int) -> None:
+    def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
         """Its client has greeted; this timeout is what it may have."""
         self.timeout_ms = timeout_ms
         self.resumed_zxid = resumed_zxid
+        self.accepts_read_only = read_only
 
     def attach(self, session_id: int, attachment: int, now_ms: int) -> None:
         """It has a session from now on; attachment 0: this replica knows it alone."""
@@ -283,6 +290,14 @@ class Connection(Outbox):
         self.paused = True
         self.unread_bytes = 0
 
+    def stop(self) -> None:
+        """Do not read from it until `lift_stop`; `back_pressure` has to look at it."""
+        self.stops += 1
+
+    def lift_stop(self) -> None:
+        """One reason less not to read from it."""
+        self.stops -= 1
+
     def read_on(self) -> None:
         """Read from it again."""
         self.paused = False
@@ -384,6 +399,7 @@ class Connection(Outbox):
             or self.queue_bytes > QUEUE_BYTES_MAX
             or self.outbox_bytes > OUTBOX_STOP_BYTES
             or self.protocol.kept_bytes > KEPT_PAUSE_BYTES
+            or self.stops > 0
         )
 
     def let_go(self) -> None:

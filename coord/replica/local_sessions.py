@@ -52,10 +52,17 @@ _NOBODY: Final = operation_head(0, 0, ())
 
 @attrs.define
 class _Known:
-    connection: Connection
-    """The newest; it may be closed."""
+    connection: Connection | None
+    """The newest; None once it is closed: a client may leave many sessions behind."""
+    timeout_ms: int
+    heard_ms: int = 0
+    """The last sign of life beside what the connection has heard."""
     awaited: int = 0
     """Its client has come back, and waits until the writes before this number are applied."""
+
+    def cut(self) -> None:
+        if self.connection is not None:
+            self.connection.abort()
 
 
 class LocalSessions:
@@ -73,6 +80,9 @@ class LocalSessions:
     def __len__(self) -> int:
         return len(self._known)
 
+    def __contains__(self, session_id: int) -> bool:
+        return session_id in self._known
+
     def is_for(self, request: ConnectRequest, state: StateMachine) -> bool:
         """Whether a client that greets gets, or has, such a session."""
         session_id, settings = request.session_id, state.settings
@@ -89,12 +99,12 @@ class LocalSessions:
         else:
             known = self._known[session_id]
             if not known.awaited:
-                known.connection.abort()
-                known.connection.keep_alive(connection.heard_ms)
+                known.cut()
+                known.heard_ms = connection.heard_ms
                 known.awaited = self._origin.next_number
             if self._origin.first_pending < known.awaited:
                 return False
-        self._known[session_id] = _Known(connection)
+        self._known[session_id] = _Known(connection, connection.timeout_ms)
         password = password_of(state.settings.password_key, session_id)
         self._attach(connection, Attached(session_id, 0, connection.timeout_ms, password))
         return True
@@ -118,6 +128,13 @@ class LocalSessions:
         self._origin.add(encode_operation(_NOBODY, request), None)
         connection.upgrade()
 
+    def closed(self, connection: Connection) -> None:
+        """A connection is gone; its session lives on until its timeout."""
+        known = self._known.get(connection.session_id)
+        if known is not None and known.connection is connection:
+            known.connection = None
+            known.heard_ms = max(known.heard_ms, connection.heard_ms)
+
     def end(self, session_id: int) -> None:
         """Know it no longer: it is closed, or over, or one of the ensemble."""
         self._known.pop(session_id, None)
@@ -128,13 +145,18 @@ class LocalSessions:
         if since_ms < LOOK_EVERY_MS:
             return
         self._looked_ms = now_ms
-        for session_id, known in list(self._known.items()):
-            connection = known.connection
+        over = []
+        for session_id, known in self._known.items():
             if since_ms > AWAY_MS:
-                connection.keep_alive(now_ms)
-            elif now_ms - connection.heard_ms >= connection.timeout_ms:
-                del self._known[session_id]
-                connection.abort()
+                known.heard_ms = now_ms
+                if known.connection is not None:
+                    known.connection.keep_alive(now_ms)
+            elif known.connection is not None:
+                known.heard_ms = max(known.heard_ms, known.connection.heard_ms)
+            if now_ms - known.heard_ms >= known.timeout_ms:
+                over.append(session_id)
+        for session_id in over:
+            self._known.pop(session_id).cut()
 
 
 def is_withdrawn(request: InFlightRequest) -> bool:

@@ -5,7 +5,8 @@ from struct import pack
 import pytest
 
 from coord.replica.admission import READ_ONLY_AFTER_MS
-from coord.state.sessions import password_of
+from coord.replica.local_sessions import MODES, OFF, UPGRADE
+from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.errors import NotReadOnly
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AuthRequest
@@ -33,6 +34,78 @@ def greeted(served: Served, session_id: int = 0, password: bytes = b"") -> Serve
     return client
 
 
+def reader_of(served: Served, mode: str) -> ServedClient:
+    """A client for whom reading would be enough, of a replica that has its lease."""
+    served.clients.admission.local.mode = mode
+    client = served.client()
+    client.connect(read_only=True)
+    served.commit()
+    assert client.welcome().read_only is False
+    return client
+
+
+def lose_quorum(served: Served) -> None:
+    served.pass_time(LEASE_OVER_MS)
+    served.pass_time(READ_ONLY_AFTER_MS + 1)
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_a_session_that_owns_nothing_reads_through_the_loss_and_writes_after_it(mode):
+    served = Served()
+    first = reader_of(served, mode)
+    known = first.session
+    lose_quorum(served)
+    assert first.is_cut
+    served.clients.closed(first.connection)
+    reader = greeted(served, known.session_id, known.password)
+    assert (reader.session.session_id, reader.session.read_only) == (known.session_id, True)
+    for _ in range(10):
+        served.pass_time(1000)
+        reader.send(OpCode.PING, xid=-2)
+        reader.exists("/")
+        assert [(xid < 0, error) for xid, error, _ in reader.replies()] == [(True, 0), (False, 0)]
+    served.pass_time(0, is_led=True)
+    assert reader.is_cut
+    writer = served.client()
+    assert writer.attach(known.session_id, known.password).session_id == known.session_id
+    writer.create("/b")
+    served.commit()
+    assert writer.replies()[0][1] == 0
+
+
+@pytest.mark.parametrize("mode", [OFF, UPGRADE])
+def test_the_owner_of_an_ephemeral_znode_is_never_told_that_it_is_connected(mode):
+    served = Served()
+    holder = reader_of(served, mode)
+    holder.create("/lock", flags=1)
+    served.commit()
+    lose_quorum(served)
+    again = served.client()
+    again.connect(holder.session.session_id, holder.session.password, read_only=True)
+    assert again.is_cut
+    assert again.received_frames() == []
+
+
+def test_a_session_that_has_ended_or_was_another_replicas_alone_has_expired():
+    served = Served()
+    closing = reader_of(served, OFF)
+    closing.send(OpCode.CLOSE_SESSION)
+    served.commit()
+    lose_quorum(served)
+    for session in (closing.session.session_id, LOCAL_IDS.start | 2 << 53 | 1):
+        client = served.client()
+        client.connect(session, password_of(b"k" * 32, session), seen=1, read_only=True)
+        assert client.welcome().timeout_ms == 0
+
+
+def test_who_asked_just_before_the_lease_ran_out_is_closed_when_reads_begin():
+    served = Served()
+    client = served.client()
+    client.connect(read_only=True)
+    lose_quorum(served)
+    assert client.is_cut
+
+
 def test_clients_wait_for_a_leader_until_the_replica_is_read_only(served):
     served = Served()
     served.pass_time(LEASE_OVER_MS)
@@ -56,9 +129,9 @@ def test_clients_wait_for_a_leader_until_the_replica_is_read_only(served):
         {"read_only": False},
         {"read_only": None},
         {"read_only": True, "seen": 1 << 40},
-        {"read_only": True, "session_id": 1, "password": password_of(b"k" * 32, 1)},
+        {"read_only": True, "session_id": 9, "password": password_of(b"k" * 32, 9)},
     ],
-    ids=["to write", "of an old client", "ahead of this state", "with a session of the ensemble"],
+    ids=["to write", "of an old client", "ahead of this state", "with a newer session"],
 )
 def test_who_cannot_be_served_here_is_closed_without_a_word(served, asked):
     client = served.client()

@@ -32,6 +32,25 @@ def asked(ensemble, client, request, opcode=OpCode.RECONFIG):
     return error, body
 
 
+def test_who_reads_the_configuration_at_its_event_has_it_with_the_reply_to_reconfig(ensemble):
+    """As Curator's EnsembleTracker does, on the connection of who asked."""
+    client = superuser(ensemble, ensemble.followers[0])
+    client.get("/zookeeper/config", watch=True)
+    client.replies()
+    reconfig = client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.until(lambda: bool(client.connection.outbox))
+    ensemble.run(20)
+    assert client.xids() == [-1]
+    again = client.get("/zookeeper/config", watch=True)
+    ensemble.until(lambda: bool(client.connection.outbox))
+    told = [(xid, b"server.4=" in body) for xid, _error, body in client.replies()]
+    assert told == [(reconfig, True), (again, True)]
+    ensemble.run(20)
+    assert client.connection.paused  # the caller's next read does not catch up with that one
+    ensemble.run(100)
+    assert not client.connection.paused
+
+
 def voters(ensemble):
     return ensemble[ensemble.leader].node.configuration.voters()
 
