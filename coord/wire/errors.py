@@ -6,7 +6,7 @@ added: old clients fail on codes they do not know.
 
 # ruff: noqa: N818  (the classes bear ZooKeeper's names)
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 
 class ZooKeeperError(Exception):
@@ -194,6 +194,11 @@ class QuotaExceeded(ZooKeeperError):
     """A hard quota, or the disk, is full."""
 
     code = -125
+
+
+DISK_FULL: Final = b"disk"
+"""Follows the header of a reply with QuotaExceeded when no quota is the reason. ZooKeeper's clients
+skip what follows an error."""
 
 
 class ThrottledOp(ZooKeeperError):
