@@ -10,6 +10,7 @@ from coord import client
 from coord.cli.servers import said_by, shown, tls_of_file
 from coord.client.administration import alter
 from coord.config import Config, ReplicaConfig
+from coord.server import StartError
 from coord.wire.address import Address
 from coord.wire.requests import MemberTold, ReconfigRequest
 
@@ -28,6 +29,8 @@ async def joined(config: Config) -> Config:
             with trio.fail_after(PATIENCE_S):
                 async with client.connect(hosts) as zk:
                     members = (await alter(zk, _NOTHING, is_trial=True)).after.members or ()
+        except client.ClientConfigError as error:
+            raise StartError(f"join: {error}") from None
         except (client.ZooKeeperError, trio.TooSlowError, OSError) as error:
             reason = str(error) or f"no answer within {PATIENCE_S:g} s"
             if reason != told:

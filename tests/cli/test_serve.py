@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.cli.joining import joined
 from coord.cli.serve import STOPPED, UNUSABLE, joining, reasons
 from coord.server import StartError, StopError
 from tests.storage.test_backups import config
@@ -24,6 +25,11 @@ def test_who_joins_by_an_option_alone_is_told_what_comes_of_it(caplog, tmp_path)
         caplog.clear()
         assert joining(config(tmp_path, join=key), hosts).join == (hosts or key)
         assert len(caplog.messages) == told
+
+
+async def test_who_joins_by_a_string_with_a_slip_cannot_start_and_is_told_why(tmp_path):
+    with pytest.raises(StartError, match="join: tls_cafile: unknown key"):
+        await joined(config(tmp_path, join="127.0.0.1:1?tls_cafile=ca.pem"))
 
 
 def test_a_fault_of_coord_is_one_line_that_shows_where_it_is():
