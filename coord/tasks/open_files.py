@@ -23,8 +23,8 @@ _AMONG_OTHERS: Final = (
     " before you restart the next one"
 )
 _ALONE: Final = (
-    "stop the clients, take another backup, stop the replica, and `coord restore` that backup into"
-    " an empty folder"
+    "stop the clients, take another backup, stop all replicas, and `coord restore` that backup"
+    " into an empty folder"
 )
 
 
@@ -32,10 +32,11 @@ class OpenFiles:
     """The files that one replica has open, compared with what their names lead to."""
 
     def __init__(
-        self, storage: Storage, has_other_voters: Callable[[], bool], tell: Callable[[Line], None]
+        self, storage: Storage, is_spare: Callable[[], bool], tell: Callable[[Line], None]
     ) -> None:
+        """`is_spare`: whether the other voters can elect a leader, and commit, without this one."""
         self._storage = storage
-        self._has_other_voters = has_other_voters
+        self._is_spare = is_spare
         self._tell = tell
         self._known = {name: self._found(name) for name in self._names()}
         self.warning = ""
@@ -73,7 +74,7 @@ class OpenFiles:
         folder = self._storage.folder
         what = f"files of the data folder {folder.path} are gone or replaced: {', '.join(gone)}."
         if set(gone) - _MADE_ANEW - {IDENTITY}:
-            way = _AMONG_OTHERS if self._has_other_voters() else _ALONE
+            way = _AMONG_OTHERS if self._is_spare() else _ALONE
             return (
                 f"{what} This replica's data are lost when it ends, so first take a backup:"
                 " `coord backup FILE`. If the files were moved or unmounted, put them back; a copy"
