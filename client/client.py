@@ -791,11 +791,13 @@ async def connect(
     """
     refuse_odd_session(session)
     config = attrs.evolve(ClientConfig.of(hosts), **overrides)
+    uses_dns = open_stream is open_any
     if config.tls is not None:
         open_stream = encrypted(open_stream, config.tls)
     watches = WatchRegistry()
     loop = SessionLoop(
-        ConnectSettings(config, open_stream, clock, Instruments(instruments), session), watches
+        ConnectSettings(config, open_stream, clock, Instruments(instruments), session, uses_dns),
+        watches,
     )
     calls = Calls(loop, watches)
     janitor = Janitor(calls)

@@ -113,7 +113,7 @@ class NotSent(Exception):  # noqa: N818  (named after what happened)
 class Pending:
     """A request that waits for its reply, and the task that waits for both, if it still does."""
 
-    __slots__ = ("_outcome", "_wake", "opcode", "request", "sent_at", "then", "zxid")
+    __slots__ = ("_outcome", "_wake", "opcode", "request", "sent_at", "size", "then", "zxid")
 
     def __init__(
         self, opcode: OpCode, request: object, then: Callable[[Reply], None] | None = None
@@ -124,6 +124,8 @@ class Pending:
         """Called with the reply before anything that follows it on the wire is looked at."""
         self.sent_at = 0.0
         """When it was sent, by the client's clock."""
+        self.size = 0
+        """Its bytes, once it was sent."""
         self.zxid = 0
         """The last zxid that the client had seen then."""
         self._outcome: Reply | Exception | None = None
@@ -229,6 +231,13 @@ REPLY_BYTES_MAX = 65 * 1024 * 1024
 whatever it has. A longer reply breaks the connection."""
 
 RECEIVE_BYTES = 64 * 1024
+
+UNANSWERED_SECONDS = 2.5
+"""A server that owes a reply and is silent for so long is pinged; after as long again it is given
+up, however long the session lasts. A proxy that has lost its far side keeps the connection open."""
+
+SLOWEST_BYTES_PER_SECOND = 32 * 1024
+"""A long request has the time to travel at this rate before its reply is owed."""
 
 XID_MAX = 0x7FFFFFFF
 """After this one, xids begin at 1 again."""
@@ -376,6 +385,7 @@ class SessionConnection:
                     nursery.start_soon(self._until_lost, self._read)
                     nursery.start_soon(self._until_lost, self._write)
                     nursery.start_soon(self._until_lost, self._ping)
+                    nursery.start_soon(self._until_lost, self._expect_replies)
         finally:
             self.drop("the client gave it up")
             await self.aclose()
@@ -439,6 +449,7 @@ class SessionConnection:
             _blame(pending.request)
             raise
         self._xid = xid
+        pending.size = len(frame)
         pending.sent_at = self._clock()
         pending.zxid = self.zxid
         self._pending.append(pending)
@@ -591,6 +602,30 @@ class SessionConnection:
                 self._clock() - self.session.proofs.heard >= timeout / 3 - almost
             ):
                 self.post_ping()
+
+    async def _expect_replies(self) -> None:
+        """Give up on a connection that leads nowhere: see UNANSWERED_SECONDS."""
+        while self.lost is None:
+            left = UNANSWERED_SECONDS - self._unanswered_for()
+            if left > UNANSWERED_SECONDS / 100:
+                await trio.sleep(min(left, UNANSWERED_SECONDS))
+                continue
+            heard_at = self.heard_at
+            if not self._pings:
+                self.post_ping()
+            await trio.sleep(UNANSWERED_SECONDS)
+            await trio.sleep(UNANSWERED_SECONDS / 25)  # after a pause the reader has its turn first
+            if self.heard_at == heard_at:
+                raise ConnectionBroken("the server has fallen silent")
+
+    def _unanswered_for(self) -> float:
+        """Return for how many seconds the server has owed a reply and sent nothing."""
+        firsts = [queue[0] for queue in (self._pending, self._pings, self._auths) if queue]
+        if not firsts:
+            return 0.0
+        oldest = min(firsts, key=lambda each: each.sent_at)
+        waited = min(self._clock() - oldest.sent_at, trio.current_time() - self.heard_at)
+        return waited - oldest.size / SLOWEST_BYTES_PER_SECOND
 
     def _is_overdue(self, patience: float) -> bool:
         """Whether a ping has waited for longer than this, with nothing before its reply."""

@@ -1,22 +1,24 @@
 """The servers of an ensemble: which to try, and when to try again.
 
-Names are resolved at each attempt. Which servers a service has is looked up at first, and again
-when none of them will have us. A server that does not answer soon is not waited for: the next one
-is tried beside it, and the first connection that stands is taken.
+Names are resolved at each attempt, by `coord.names`. Which servers a service has is looked up at
+first, and again when none of them will have us. A server that does not answer soon is not waited
+for: the next one is tried beside it, and the first connection that stands is taken.
 """
 
+import contextlib
 import logging
 import os
 import random
 import socket
 import ssl
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import attrs
 import trio
 
+from coord import names
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.pem import reason_of
 from coord.wire.address import Address
@@ -33,8 +35,11 @@ TOLD_SECONDS = 5.0
 PAUSE_SECONDS = (0.05, 1.0)
 """After a round in which no server would have us: the first pause, and the longest."""
 
-IN_NUMBERS = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
-"""Asks no resolver."""
+ATTEMPT_SECONDS = 3.0
+"""The most that an attempt gets in the first round, however long the session lasts: a proxy may
+have accepted it for a server that is gone. Each failed round doubles this, for a busy server."""
+
+NO_NAME = "no answer yet, perhaps from the name server"
 
 _log = logging.getLogger("client.servers")
 
@@ -74,19 +79,57 @@ async def open_any(host: str, port: int) -> trio.abc.Stream:
     """
     if Address(host, port).ip is not None:
         return await trio.open_tcp_stream(host, port)
-    found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    # A link-local address comes with the number of its interface beside it.
-    told = (socket.getnameinfo(place, IN_NUMBERS) for *_, place in found)
-    places = tuple(dict.fromkeys((ip, int(service)) for ip, service in told))
+    places = await _places(host, port)
     if len(places) == 1:
         return await trio.open_tcp_stream(*places[0])
     return await ServerList(places, trio.open_tcp_stream).reach()
 
 
+async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
+    """Wait until the IP address of one of these servers is known, or every look-up has failed.
+
+    For a caller that limits the time to connect, and does not want the DNS to use it up.
+    """
+    if service := service_of(addresses[0][0]):
+        addresses = await service.look_up()
+
+    async def look_up(host: str) -> None:
+        with contextlib.suppress(OSError, UnicodeError):
+            await names.look_up(host)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for host, _port in addresses:
+            nursery.start_soon(look_up, host)
+
+
+async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
+    if not _has_own_resolver():
+        return tuple((ip, port) for ip in await names.look_up(host))
+    found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    told = (socket.getnameinfo(place, names.IN_NUMBERS) for *_, place in found)
+    return tuple(dict.fromkeys((ip, int(service)) for ip, service in told))
+
+
+def _has_own_resolver() -> bool:
+    """Whether the program has given Trio a resolver, which then counts instead of the system's."""
+    resolver = trio.socket.set_custom_hostname_resolver(None)  # the only way to ask
+    trio.socket.set_custom_hostname_resolver(resolver)
+    return resolver is not None
+
+
 class ServerList:
     """The addresses of the servers, in the order in which they are tried."""
 
-    def __init__(self, addresses: tuple[tuple[str, int], ...], open_stream: OpenStream) -> None:
+    def __init__(
+        self,
+        addresses: tuple[tuple[str, int], ...],
+        open_stream: OpenStream,
+        *,
+        uses_dns: bool = False,
+    ) -> None:
+        """`uses_dns`: `open_stream` looks the hosts up in `coord.names`."""
+        self._uses_dns = uses_dns and not _has_own_resolver()
         self._open_stream = open_stream
         self._service = service_of(addresses[0][0])
         """What the DNS is asked for; None: the servers themselves were given."""
@@ -116,14 +159,32 @@ class ServerList:
         wanted = {*self._given, *members}
         new = wanted.difference(self._order)
         self._order = [*(each for each in self._order if each in wanted), *new]
+        self._learn_names()
 
-    async def look_up(self) -> None:
-        """Learn which servers the service has, before the first round and after one that failed."""
+    def _learn_names(self) -> None:
+        """Look all servers up, also those that are not needed before the DNS is away."""
+        if self._uses_dns:
+            for host, _port in self._order:
+                names.learn(host)
+
+    @property
+    def patience(self) -> float:
+        """The most that an attempt may take, in seconds."""
+        return ATTEMPT_SECONDS * (1 << min(self._rounds, 10))
+
+    async def look_up(self, nursery: trio.Nursery) -> None:
+        """Learn where the servers are, before each round.
+
+        A service is asked before the first round and after one that failed. A slow DNS is waited
+        for only while no server is known; else its answer comes in the nursery, for a later round.
+        """
         is_due = not self._order or (self._rounds > 0 and self._tries == 0)
         if self._service is not None and is_due:
-            self._given = await self._service.look_up()
+            self._given = await self._service.look_up_soon(nursery)
             self._order = self._given.copy()
             self.follow(self._members)
+        elif self._tries == 0:
+            self._learn_names()
 
     async def reach(self) -> trio.abc.Stream:
         """Return a connection to one of them, which is the first one in the order from then on.
@@ -148,7 +209,9 @@ class ServerList:
         return race.stream
 
     async def _try(self, address: tuple[str, int], race: "_Race", over: trio.Event) -> None:
-        self._reasons.setdefault(address, "no answer yet")
+        is_unknown = self._uses_dns and not names.is_known(address[0])
+        if self._reasons.get(address, NO_NAME) == NO_NAME:
+            self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
         try:
             stream = await self._open_stream(*address)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:

@@ -66,6 +66,8 @@ class ConnectSettings:
     """Are told of what happens."""
     session: ExportedSession | None
     """What to go on with, if it still lives; None: with a new session."""
+    uses_dns: bool = False
+    """Whether `open_stream` is the library's own, which looks hosts up."""
     identities: list[Auth] = attrs.field(init=False)
     """Shown on every connection; grows with `add_auth`."""
 
@@ -102,7 +104,9 @@ class SessionLoop:
         self._config = settings.config
         self._clock = settings.clock
         self._watchdog = Watchdog(settings.clock)
-        self._servers = ServerList(settings.config.hosts.addresses, settings.open_stream)
+        self._servers = ServerList(
+            settings.config.hosts.addresses, settings.open_stream, uses_dns=settings.uses_dns
+        )
         self.follow_members = self._servers.follow
         """Takes the members of the ensemble, to try them too."""
         self._zxid = 0 if given is None else given.zxid
@@ -511,7 +515,7 @@ class SessionLoop:
     async def _attach(self, nursery: trio.Nursery) -> SessionConnection:
         """Return a connection with a session attached, once there is a server that gives one."""
         while True:
-            await self._servers.look_up()
+            await self._servers.look_up(nursery)
             connection = await self._try_next_server(nursery)
             if connection is not None and connection.session is not None:
                 self._replace(connection, connection.session)
@@ -551,7 +555,8 @@ class SessionLoop:
     def _patience(self) -> float:
         """How long an attempt may take, in seconds."""
         servers = max(1, len(self._servers))
-        return max(ATTEMPT_SECONDS_MIN, self._config.session_timeout / 2 / servers)
+        share = self._config.session_timeout / 2 / servers
+        return max(ATTEMPT_SECONDS_MIN, min(share, self._servers.patience))
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
         """Find a server that has lost its ensemble and answers reads; serve there meanwhile."""

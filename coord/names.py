@@ -16,7 +16,7 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -129,6 +129,15 @@ def look_up_blocking(host: str) -> tuple[str, ...]:
     with asked.waking(over.set) as seconds:
         over.wait(seconds)
     return asked.addresses()
+
+
+def served_family(answers: Mapping[str, bool]) -> list[str]:
+    """Return the IP addresses of the family in which most have answered, of IPv4 in a tie.
+
+    A name often has addresses of both families for the same servers, which listen at one of them.
+    """
+    families = ([ip for ip in answers if (":" in ip) == is_six] for is_six in (False, True))
+    return max(filter(None, families), key=lambda ips: sum(answers[ip] for ip in ips))
 
 
 def forget() -> None:

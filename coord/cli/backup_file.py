@@ -12,6 +12,7 @@ from coord.cli.console import Advance, shown_time
 from coord.cli.servers import CONNECTED_WITHIN_S
 from coord.client import Client, ClientConfig, connect
 from coord.client.administration import backup_piece, backup_pieces
+from coord.client.servers import await_names
 from coord.storage.backups import BackupReader, BackupSummary
 from coord.storage.environment import whole_file
 from coord.wire.errors import BadArguments
@@ -42,6 +43,7 @@ def opened(file: str) -> Iterator[BinaryIO]:
 
 async def copied(config: ClientConfig, target: BinaryIO, advance: Advance) -> BackupSummary:
     """Copy a backup from whichever server answers."""
+    await await_names(config.hosts.addresses)
     with trio.fail_after(CONNECTED_WITHIN_S) as scope:
         async with connect(config) as zk:
             scope.deadline = float("inf")

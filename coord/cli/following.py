@@ -14,6 +14,7 @@ from coord.cli.servers import CONNECTED_WITHIN_S
 from coord.client import Client, ClientConfig, connect
 from coord.client.administration import log_entries
 from coord.client.parallel import for_each
+from coord.client.servers import await_names
 from coord.storage.archive import ArchiveWriter, GapError, Stretch, stretches_in
 from coord.storage.archive_files import Damage
 from coord.storage.archive_scrub import ArchiveScrub
@@ -216,6 +217,7 @@ def _warn(sentence: str) -> None:
 
 async def followed(config: ClientConfig, archive: ArchiveWriter, habits: Habits) -> None:
     """Follow an ensemble until an error ends it."""
+    await await_names(config.hosts.addresses)
     with trio.fail_after(CONNECTED_WITHIN_S) as scope:
         async with connect(config) as zk:
             scope.deadline = float("inf")

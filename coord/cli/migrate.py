@@ -25,6 +25,7 @@ from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, s
 from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError, connect
 from coord.client.config import is_service
 from coord.client.parallel import for_each
+from coord.client.servers import await_names
 from coord.migration.bypass import Census, take_census
 from coord.migration.copy import Copy
 from coord.migration.hashing import hash_alike, probed_algorithms
@@ -195,6 +196,8 @@ class Migration:
 
     async def _move(self, door: RemoteRelay) -> None:
         """Copy, follow, and switch when it is asked for; then only the relay goes on."""
+        await await_names(self._source.hosts.addresses)
+        await await_names(self._target.hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S) as scope:
             async with connect(self._source) as source, connect(self._target) as target:
                 scope.deadline = float("inf")

@@ -23,6 +23,7 @@ from coord.cli.console import (
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
 from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, ZooKeeperError, connect
 from coord.client.administration import alter
+from coord.client.servers import await_names
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 from coord.wire.errors import Unimplemented
@@ -115,6 +116,7 @@ def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) 
     """Let a command talk to an ensemble; end the process where something is in its way."""
 
     async def talk(config: ClientConfig) -> None:
+        await await_names(config.hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S) as scope:
             async with connect(config) as zk:
                 scope.deadline = float("inf")

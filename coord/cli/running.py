@@ -29,6 +29,7 @@ from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG
 from coord.cli.hangups import Hangups
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, shown
 from coord.client import Client, ClientConfig, ZooKeeperError, connect
+from coord.client.servers import await_names
 
 FORWARDED: Final = (
     signal.SIGHUP,
@@ -128,8 +129,10 @@ class Running(abc.ABC):
                     everything.cancel()
 
     async def _connect(self) -> None:
+        config = self._settings()
+        await await_names(config.hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-            async with connect(self._settings()) as zk:
+            async with connect(config) as zk:
                 scope.deadline = float("inf")
                 await self._work(zk)
 

@@ -6,10 +6,12 @@ The client library is imported only where it is needed: `coord dev` does without
 import os
 import socket
 import ssl
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
+from coord import names
 from coord.wire.address import Address, certified_name
 
 if TYPE_CHECKING:
@@ -44,9 +46,12 @@ def is_guessed(hosts: str) -> bool:
     return is_default and "COORD_HOSTS" not in os.environ
 
 
-def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None) -> str:
-    """The replica's answer; raises OSError when it does not answer."""
-    with socket.create_connection((host, port), timeout=TIMEOUT_S) as plain:
+def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None, ip: str = "") -> str:
+    """The replica's answer; raises OSError when it does not answer.
+
+    ip: the one of the host's addresses that is meant; "": the first that takes the connection.
+    """
+    with _connected(ip or host, port) as plain:
         connection = plain if tls is None else _encrypted(plain, host, tls)
         with connection:
             # With five bytes a server that speaks TLS sees at once that this is none.
@@ -57,21 +62,32 @@ def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None) -> s
     return b"".join(parts).decode(errors="replace")
 
 
+def _connected(host: str, port: int) -> socket.socket:
+    *others, last = names.look_up_blocking(host)
+    for ip in others:
+        with suppress(OSError):
+            return socket.create_connection((ip, port), timeout=TIMEOUT_S)
+    return socket.create_connection((last, port), timeout=TIMEOUT_S)
+
+
 def _encrypted(plain: socket.socket, host: str, tls: ssl.SSLContext) -> socket.socket:
     return tls.wrap_socket(plain, server_hostname=certified_name(host))
 
 
-def monitor(host: str, port: int, tls: ssl.SSLContext | None = None) -> dict[str, str]:
+def monitor(
+    host: str, port: int, tls: ssl.SSLContext | None = None, ip: str = ""
+) -> dict[str, str]:
     """What a replica says of itself, as a dict without the prefix `zk_`; raises OSError.
 
     Texts included: `mntr` has only numbers. An older replica, which has all in `mntr`, takes the
     word `tell` for nonsense and closes the connection.
     """
     try:
-        answer = ask(host, port, "tell", tls)
+        answer = ask(host, port, "tell", tls, ip)
     except ConnectionResetError:
         answer = ""
-    rows = (line.partition("\t") for line in (answer or ask(host, port, "mntr", tls)).splitlines())
+    answer = answer or ask(host, port, "mntr", tls, ip)
+    rows = (line.partition("\t") for line in answer.splitlines())
     return {key.removeprefix("zk_"): printable(value) for key, _tab, value in rows}
 
 

@@ -14,21 +14,16 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from coord.cli.asking import Row, ask_all
 from coord.cli.console import TABLE_WIDTH
 from coord.cli.diagnosis import diagnose, is_former, known_as, newest_of
-from coord.cli.servers import TIMEOUT_S, hosts_option, is_guessed, monitor
+from coord.cli.servers import hosts_option, is_guessed
 from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots
 from coord.client import ClientConfig, ClientConfigError
 from coord.client.servers import service_of
-from coord.pem import reason_of
 from coord.quorums.tolerance import named
-from coord.wire.address import Address
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
-ANSWERED_WITHIN_S: Final = 5.0
-"""All are asked at once; who takes longer, its name's server included, does not answer."""
-
-Row = dict[str, str]
 
 
 @click.command()
@@ -43,6 +38,8 @@ def status(
     strict: bool,  # noqa: FBT001
 ) -> None:
     """Show every replica, and say what is wrong, what still works, and what to do.
+
+    A name with several addresses stands for each replica behind it.
 
     Without --hosts and COORD_HOSTS it asks `coord dev`, else the ensemble of this host's replica.
 
@@ -71,7 +68,7 @@ def status(
     addresses: Sequence[tuple[str, int]] = config.hosts.addresses
     if service is not None:
         addresses = sorted(trio.run(service.look_up)) or _refuse([service.why], 1)
-    rows = trio.run(_ask_all, addresses, tls)
+    rows = trio.run(ask_all, addresses, tls)
     verdict = diagnose(rows)
     uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
     if as_json:
@@ -106,40 +103,6 @@ def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
     sys.exit(exit_status)
 
 
-async def _ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Row]:
-    """What each says of itself, or its `fault`, in the order of the addresses."""
-    rows: list[Row] = [{"address": str(Address(host, port))} for host, port in addresses]
-
-    async def ask(row: Row, host: str, port: int) -> None:
-        answer = {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
-        with trio.move_on_after(ANSWERED_WITHIN_S):
-            answer = await trio.to_thread.run_sync(_answer, host, port, tls, abandon_on_cancel=True)
-        row.update(answer)
-
-    async with trio.open_nursery() as nursery:
-        for row, (host, port) in zip(rows, addresses, strict=True):
-            nursery.start_soon(ask, row, host, port)
-    return rows
-
-
-def _answer(host: str, port: int, tls: ssl.SSLContext | None) -> Row:
-    row: Row = {}
-    try:
-        row = monitor(host, port, tls)
-    except ConnectionResetError:
-        pass  # by one that speaks TLS there, or by a stranger
-    except ssl.SSLError as error:
-        return {"fault": f"no TLS connection: {reason_of(error, 'this client')}"}
-    except TimeoutError:  # with TLS its text is one of OpenSSL's
-        return {"fault": f"no answer within {TIMEOUT_S:g} s"}
-    except OSError as error:
-        return {"fault": str(error.strerror or error)}
-    if "server_state" in row:
-        return row
-    hint = "" if tls else "; if it speaks TLS there, set COORD_TLS_CA"
-    return {"fault": f"it does not say how it is{hint}"}
-
-
 def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     """Print the table, and below it, where a terminal ends up, what matters most."""
     console = Console(highlight=False, markup=False, emoji=False)
@@ -155,15 +118,16 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     for line in (_releases(rows), _share_by_votes(rows)):
         if line:
             say(line)
-    for line in (*(remark for row in rows for remark in _remarks(row)), *findings):
+    for line in (*(remark for row in rows for remark in _remarks(row, rows)), *findings):
         say(line)
 
 
-def _remarks(row: Row) -> Iterator[str]:
+def _remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
     """Say what is wrong with one replica."""
     address = row["address"]
     if "fault" in row:
-        yield f"{address} does not answer: {row['fault']}"
+        who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
+        yield f"{who}{address} does not answer: {row['fault']}"
     if reason := row.get("coord_not_compiled"):
         yield f"{address} is slower than it could be, for it is not compiled: {reason}"
     for key in sorted(key for key in row if key.startswith("coord_warning_")):

@@ -8,6 +8,7 @@ from typing import Final
 import attrs
 import trio
 
+from coord import names
 from coord.client.parallel import for_each
 from coord.client.servers import open_any
 from coord.migration.relay import Place
@@ -81,13 +82,30 @@ async def take_census(servers: Sequence[Place]) -> Census:
     silent: list[str] = []
 
     async def ask(server: Place) -> None:
-        answer = await _cons(server)
-        found.update((each.session, each) for each in connections_in(answer))
-        if not answer.startswith((" ", "\n")):  # nothing, or the sentence of a refusal
-            silent.append(f"{server[0]}:{server[1]}")
+        answers = await _cons_of_each(*server)
+        for answer in answers.values():
+            found.update((each.session, each) for each in connections_in(answer))
+        # Else it is nothing, or the sentence of a refusal.
+        tells = {ip: answer.startswith((" ", "\n")) for ip, answer in answers.items()}
+        ips = names.served_family(tells)
+        silent.extend(
+            f"{ip if len(ips) > 1 else server[0]}:{server[1]}" for ip in ips if not tells[ip]
+        )
 
     await for_each(ask, servers)
     return Census(tuple(found[session] for session in sorted(found)), tuple(sorted(silent)))
+
+
+async def _cons_of_each(host: str, port: int) -> dict[str, str]:
+    """Return the answer at each IP address of a name, which may stand for several servers."""
+    answers = {}
+
+    async def ask(ip: str) -> None:
+        answers[ip] = await _cons((ip, port))
+
+    with suppress(OSError, UnicodeError):
+        await for_each(ask, await names.look_up(host))
+    return answers or {host: ""}
 
 
 async def _cons(server: Place) -> str:

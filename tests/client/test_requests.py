@@ -218,3 +218,25 @@ async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attach
     nursery.start_soon(connection.run)
     await wait_all_tasks_blocked()
     assert connection.room == 5
+
+
+@pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])
+async def test_a_connection_that_leads_nowhere_is_given_up_whatever_the_timeout(
+    attached, size, least, most
+):
+    """A long request has the time to travel first."""
+    connection, _theirs = attached
+    connection.session.proofs.timeout = 600
+    began = trio.current_time()
+    connection.post(Pending(OpCode.SET_DATA, SetDataRequest("/a", bytes(size), -1)))
+    await connection.run()
+    assert least < trio.current_time() - began < most
+    assert "fallen silent" in connection.lost
+
+
+async def test_a_slow_request_is_waited_for_while_pings_are_answered(fake):
+    fake.mute = {OpCode.EXISTS}
+    async with fake.connect(session_timeout=40) as zk:
+        with trio.move_on_after(60):
+            await zk.exists("/")
+        assert len(fake.dialled) == 1

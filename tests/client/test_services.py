@@ -48,6 +48,7 @@ def names(monkeypatch):
     resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.nameservers = [Dns("127.0.0.1", 0)]
     monkeypatch.setattr(dns.asyncresolver, "default_resolver", resolver)
+    monkeypatch.setattr("coord.client.services._last", {})
     return resolver.nameservers[0]
 
 

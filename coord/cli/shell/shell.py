@@ -13,6 +13,7 @@ from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
 from coord.client import Client, Instrument, State, ZooKeeperError, connect
 from coord.client.errors import ClientClosed
+from coord.client.servers import await_names
 
 DONE: Final = 0
 
@@ -77,6 +78,8 @@ class ShellSession(Instrument):
         Raises NotConnected when there is none, trio.TooSlowError when no server gives one in time,
         and whatever kept it from connecting.
         """
+        if self._connect is connect_by_settings and not self._decided.is_set():
+            await await_names(client_config(self.hosts).hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S):
             await self._decided.wait()
         if self._failure is not None:

@@ -1,0 +1,41 @@
+"""One name may stand for one replica with several addresses, or for several replicas."""
+
+import pytest
+
+from coord.cli.asking import one_per_replica
+from coord.names import served_family
+from coord.wire.address import Address
+
+MEMBERS = {1: "zk-1:2181", 2: "zk-2:2181", 3: "zk-3:2181"}
+OWNERS = {"a": 1, "b": 2, "c": 3, "also a": 1}
+
+
+@pytest.mark.parametrize(
+    ("answers", "shown"),
+    [
+        ({"a": 1, "b": 2, "c": 3}, ["a", "b", "c"]),
+        ({"a": 1, "b": 0, "c": 0}, ["a", "zk-2:2181", "zk-3:2181"]),
+        ({"a": 1, "nobody's": 0, "c": 3}, ["a", "c", "nobody's"]),
+        ({"x": 0, "y": 0}, ["x", "y"]),
+        ({"a": 1}, ["zk:2181"]),
+        ({"a": 0}, ["zk:2181"]),
+        ({"a": 1, "also a": 1}, ["zk:2181"]),
+        ({"also a": 0, "a": 1, "its loopback": 0}, ["zk:2181"]),
+    ],
+)
+def test_each_replica_behind_a_name_has_one_row(answers, shown):
+    rows = [
+        {"address": ip, **({"coord_replica": str(replica)} if replica else {"fault": "refused"})}
+        for ip, replica in answers.items()
+    ]
+    found = one_per_replica(Address("zk", 2181), rows, MEMBERS, OWNERS)
+    assert [row["address"] for row in found] == shown
+
+
+def test_a_family_of_addresses_at_which_nobody_listens_is_left_out():
+    assert served_family({"::1": False, "10.0.0.1": True, "10.0.0.2": False}) == [
+        "10.0.0.1",
+        "10.0.0.2",
+    ]
+    assert served_family({"10.0.0.1": False, "::1": True}) == ["::1"]
+    assert served_family({"::1": False}) == ["::1"]
