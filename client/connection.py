@@ -22,6 +22,7 @@ from coord.client.session import Clock, Proofs, Session
 from coord.jute import DecodeError, EncodeError
 from coord.wire.connection import ClientConnection, Notification, Reply
 from coord.wire.errors import (
+    DISK_FULL,
     BadVersion,
     ConnectionLoss,
     InvalidAcl,
@@ -29,6 +30,7 @@ from coord.wire.errors import (
     NodeExists,
     NoNode,
     NotEmpty,
+    QuotaExceeded,
     SessionExpired,
     SessionMoved,
     Unimplemented,
@@ -204,7 +206,13 @@ class Pending:
         """
         reply = self.reply
         if reply.error:
-            raise refusal(reply.error, self.request, own)
+            error = refusal(reply.error, self.request, own)
+            if reply.error == QuotaExceeded.code and reply.body == DISK_FULL:
+                error.add_note(
+                    "a server's disk is nearly full, so writes that take room are refused:"
+                    " `coord status` says where to make room"
+                )
+            raise error
         if decode is not None:
             return decode(reply.body)
         record = EXCHANGES[self.opcode][1]

@@ -6,6 +6,8 @@ import subprocess
 import pytest
 from kazoo.exceptions import QuotaExceededError
 
+from coord.client import QuotaExceeded, blocking
+from tests.ensemble.commands import coord_here, run_coord
 from tests.ensemble.processes import wait_for
 from tests.ensemble.servers import CoordEnsemble, kazoo
 
@@ -74,6 +76,20 @@ def test_a_full_disk_refuses_what_takes_room_and_recovers(tmp_path):
         )
 
 
+def each_writer_is_told_of_the_disk(hosts):
+    with blocking.connect(hosts) as zk:
+        with pytest.raises(QuotaExceeded, match="disk is nearly full"):
+            zk.create("/new")
+        with pytest.raises(QuotaExceeded, match="disk is nearly full"), zk.transaction() as both:
+            both.create("/new")
+    for said in (
+        coord_here("shell", "--hosts", hosts, "--", "set", "/kept", "more").stderr,
+        run_coord("lock", "--hosts", hosts, "/locks/a", "--", "true").stderr,
+        coord_here("status", "--hosts", hosts).stdout,
+    ):
+        assert "disk is nearly full" in " ".join(said.split())
+
+
 def fill_up(ensemble, client, disks):
     client.create("/kept", b"kept")
     written = write_until_refused(client)
@@ -90,6 +106,7 @@ def fill_up(ensemble, client, disks):
     both.create("/kept/new")
     with pytest.raises(QuotaExceededError):
         both.commit()
+    each_writer_is_told_of_the_disk(ensemble.hosts_of(ensemble.ids))
     assert client.get("/kept/0")[0] == VALUE
     client.delete("/kept/0")
     both = client.transaction()
