@@ -41,3 +41,11 @@ def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
     first, *others = FILE.members
     learner = attrs.evolve(first, role=MemberRole.LEARNER)
     assert drift(FILE, attrs.evolve(RULING, settings=settings, members=(learner, *others))) == ()
+
+
+def test_a_file_with_another_algorithm_or_super_password_is_told_what_rules():
+    settings = Settings(8, b"", b"", super_digest="super:b2xk", ttl_nodes=FILE.ttl)
+    config = attrs.evolve(FILE, super_digest="super:bmV3", digest_algorithm="sha3-256")
+    algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))
+    assert algorithm == 'digest_algorithm = "SHA3-256" here, "SHA-1" rules'
+    assert "A forgotten super password" in password

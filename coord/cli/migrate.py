@@ -222,6 +222,7 @@ class Migration:
                     if probed is None:  # new ACLs may have come
                         await _hash_alike(target, probed, copy)
                     await self._switch(switch, partial(self._bypassers, source, door))
+                await switch.watch_late_writes()
 
     async def _follow_until_asked(self, copy: Copy) -> None:
         async def wait() -> None:

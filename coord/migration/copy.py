@@ -119,6 +119,17 @@ class Copy:
             await self._feed.advance(self._feed.mirror.published)
             await self.carry_over()
 
+    async def written_after(self, zxid: int) -> set[str]:
+        """Wait until the source changes; return what was made or set there after this operation.
+
+        Nothing is carried over. Deletions are left out: the source makes those by itself, when
+        sessions that have moved expire.
+        """
+        await self._feed.advance(self._feed.mirror.published)
+        there = {path for path in self._changed if path in self.znodes}
+        self._changed.clear()
+        return {path for path in there if self.znodes[path].stat.mzxid > zxid}
+
     async def look(self) -> None:
         """Look at every znode, and carry over what is new; clients may go on meanwhile.
 

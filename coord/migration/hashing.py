@@ -67,8 +67,8 @@ async def hash_alike(target: Client, probed: Algorithms | None, sizes: Collectio
     names = " and ".join(wanted)
     if reply.refusal:
         raise ValueError(
-            f"the old ensemble's passwords need {names}, and the new one refuses that"
-            f" ({reply.refusal}): every replica must run this release"
+            f"the old ensemble's passwords need {names}, and the new one refuses that:"
+            f" {reply.refusal if reply.is_busy else 'upgrade every replica of it first'}"
         )
     reason = "as the old one does" if probed else "for the old one's ACLs hold such hashes"
     return f"the new ensemble now hashes passwords with {names}, {reason}"

@@ -21,7 +21,7 @@ from typing import Final
 
 import trio
 
-from coord.client import Client, NodeExists, NoNode
+from coord.client import Client, NodeExists, NoNode, ZooKeeperError
 from coord.client.parallel import for_each
 from coord.migration.copy import Copy
 from coord.migration.relay import NobodyAnswers, RemoteRelay
@@ -32,6 +32,9 @@ QUIET_S: Final = 0.2
 LOOKS: Final = 5
 """So often it is looked whether that is so: sessions that were closing may still end."""
 PATHS_NAMED: Final = 5
+LATE_PATHS_MAX: Final = 20
+WATCHED_S: Final = 60.0
+"""For so long the old ensemble is watched after the switch."""
 SHUT_S_MAX: Final = 30.0
 """For so long nobody waits, nor for half the session timeout of anyone who holds something."""
 
@@ -97,6 +100,21 @@ class Switch:
             raise
         await door.open(to_target=True, zxid=copy.target_zxid)
         return trio.current_time() - began
+
+    async def watch_late_writes(self) -> None:
+        """After the switch, name what is still written to the old ensemble, each znode once.
+
+        A client that writes seldom passes the test for quiet.
+        """
+        zxid, told = self._copy.zxid, set[str]()
+        with suppress(ZooKeeperError), trio.move_on_after(WATCHED_S):
+            while len(told) < LATE_PATHS_MAX:
+                if late := await self._copy.written_after(zxid) - told:
+                    told |= late
+                    self._say(
+                        f"somebody still writes to the old ensemble: {_written(late)} after the"
+                        " switch, and the new ensemble lacks that"
+                    )
 
     async def _take_over_in_time(self) -> None:
         with suppress(WaitOver):
@@ -182,7 +200,7 @@ class Switch:
 
 
 def _written(paths: set[str]) -> str:
-    """Name what was written while the door was shut."""
+    """Name what was written past the door."""
     if not paths:
         return "no znode's data changed, so it opens sessions, sets ACLs, or its writes fail"
     more = f" and {len(paths) - PATHS_NAMED} more" if len(paths) > PATHS_NAMED else ""

@@ -142,6 +142,8 @@ def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_p
             assert refusal.endswith(f"it changed /bob; writing {him}")
         assert "switched in" in ask("switched", signal.SIGUSR1)
         assert ask("still work with ZooKeeper").endswith(him)
+        bob.create("/late")
+        assert "it changed /late after the switch" in ask("still writes")
         only_bob_reads(new, "/bob")
         assert algorithm_of(new) == "SHA3-256"
         assert sorted(bob.get_children("/zookeeper")) == ["config", "quota"]
