@@ -6,6 +6,9 @@ Replica N listens at 127.0.2.N. Its name coord-N.test leads to its middle at 127
 """
 
 import json
+import math
+import random
+import shutil
 import signal
 import socket
 import subprocess
@@ -81,6 +84,7 @@ class Middle:
 
     def __init__(self, near, far):
         self.forgets_new = False
+        self.bytes_per_s = math.inf
         self.directions: list[Direction] = []
         """Two for each connection: there, and back."""
         self._far = far
@@ -115,7 +119,8 @@ class Middle:
     def _carry(self, direction):
         with suppress(OSError):
             direction.sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := direction.source.recv(1 << 16):
+            while data := direction.source.recv(1 << 14):
+                time.sleep(len(data) / self.bytes_per_s)
                 if not direction.is_forgotten:
                     direction.sink.sendall(data)
         if not direction.is_forgotten:
@@ -311,9 +316,9 @@ def middles_forget_an_idle_link(site):
 
 
 def middles_forget_during_an_upgrade(site):
-    release = unpack(RELEASE, site.folder / "release")
-    for number in site.ids:
-        site.start(number, REPOSITORY if number == 2 else release)
+    site.start_all(release=unpack(RELEASE, site.folder / "release"))
+    site.replicas[2].terminate()
+    site.start(2)
     wait_for(site.all_serve, "all serve")
     for middle in site.middles:
         middle.forget()
@@ -321,6 +326,22 @@ def middles_forget_during_an_upgrade(site):
         written = []
         spawn(lambda: written.append(zk.put("/a", b"")))
         wait_for(lambda: written, "a write", seconds=WITHIN_S)
+
+
+def a_slow_transfer_costs_no_link(site):
+    """Each frame takes longer than an election timeout."""
+    site.start_all()
+    with blocking.connect(site.hosts) as zk:
+        for number in range(2):
+            zk.create(f"/{number}", random.randbytes(900_000))
+    site.replicas[4].kill()
+    shutil.rmtree(site.folder / "4" / "data")
+    for middle in site.middles:
+        middle.bytes_per_s = 300_000
+    before = site.replicas[4].output
+    site.start(4)
+    wait_for(site.all_serve, "the observer has caught up")
+    assert "is lost" not in site.replicas[4].output.removeprefix(before)
 
 
 def a_pause_costs_no_link(site):
@@ -350,6 +371,7 @@ CASES = {
     "middle-forgets-tls-handshakes": partial(middles_forget_handshakes, tls=True),
     "middle-forgets-idle-link": middles_forget_an_idle_link,
     "middle-forgets-during-upgrade": middles_forget_during_an_upgrade,
+    "slow-transfer-to-observer": a_slow_transfer_costs_no_link,
     "pause": a_pause_costs_no_link,
 }
 
