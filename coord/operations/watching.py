@@ -1,7 +1,10 @@
 """Setting, checking and removing watches."""
 
-from collections.abc import Callable
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
 from typing import Final
+
+import attrs
 
 from coord import jute
 from coord.operations.context import Caller, ReadView
@@ -13,7 +16,7 @@ from coord.state.permissions import may_read
 from coord.state.watches import WatchKind
 from coord.wire.errors import MarshallingError, NoWatcher
 from coord.wire.numbers import AddWatchMode, EventType, WatcherType
-from coord.wire.requests import AddWatchRequest, ErrorReply, SetWatches2Request, SetWatchesRequest
+from coord.wire.requests import AddWatchRequest, ErrorReply
 
 _PATH_AND_NUMBER: Final = PairLayout(AddWatchRequest)
 """Of checkWatches and removeWatches, too."""
@@ -25,6 +28,39 @@ _TYPES: Final = frozenset(WatcherType)
 _DONE: Final = jute.encode(ErrorReply(0))
 _CAUGHT_UP: Final = -1
 """The zxid of an event that setWatches makes up for."""
+_AT_ONCE_BYTES: Final = 8 * SLICE_PATHS
+"""A setWatches that is no longer is checked in full and answered in one go."""
+
+
+class _List(IntEnum):
+    """The lists of paths in a setWatches2, in their order; a setWatches has the first three."""
+
+    DATA, EXIST, CHILD, PERSISTENT, RECURSIVE = range(5)
+
+
+_ONE_SHOTS: Final = (_List.DATA, _List.EXIST, _List.CHILD)
+_KINDS: Final = {
+    _List.DATA: WatchKind.DATA,
+    _List.EXIST: WatchKind.DATA,
+    _List.CHILD: WatchKind.CHILDREN,
+    _List.PERSISTENT: WatchKind.PERSISTENT,
+    _List.RECURSIVE: WatchKind.RECURSIVE,
+}
+
+
+@attrs.frozen
+class _Since:
+    relative_zxid: jute.Long
+
+
+@attrs.frozen
+class _Length:
+    count: jute.Int
+
+
+@attrs.frozen
+class _Watched:
+    path: jute.Name
 
 
 def add_watch(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
@@ -54,95 +90,73 @@ def remove_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) ->
 
 def set_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
     """Set the one-shot watches of a lost connection again, telling what they missed."""
-    request = decoded(SetWatchesRequest, frame)
-    lists = request.data_watches, request.exist_watches, request.child_watches
-    return _at_once_if_few(_setting_one_shots(view, caller, request), lists)
+    return _set_again(view, caller, frame, _ONE_SHOTS)
 
 
 def set_watches2(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
     """As setWatches, then the watches that stay, which are not caught up."""
-    request = decoded(SetWatches2Request, frame)
-    lists = (
-        request.data_watches, request.exist_watches, request.child_watches,
-        request.persistent_watches, request.recursive_watches,
-    )  # fmt: skip
-    return _at_once_if_few(_setting_all(view, caller, request), lists)
+    return _set_again(view, caller, frame, tuple(_List))
 
 
-def _at_once_if_few(slices: Slices, lists: tuple[tuple[str, ...] | None, ...]) -> bytes | Slices:
-    """Run through the slices now, unless they are many."""
-    if sum(len(paths) for paths in lists if paths is not None) > SLICE_PATHS:
-        return slices
-    for _ in slices:
+def _set_again(
+    view: ReadView, caller: Caller, frame: bytes, lists: tuple[_List, ...]
+) -> bytes | Slices:
+    """Answer a short request now; of a long one even the decoding goes in slices."""
+    since = decoded(_Since, frame).relative_zxid
+    if len(frame) > _AT_ONCE_BYTES:
+        return _setting(view, caller, since, _paths_in(frame, lists))
+    for _ in _setting(view, caller, since, list(_paths_in(frame, lists))):
         pass
     return b""
 
 
-def _setting_all(view: ReadView, caller: Caller, request: SetWatches2Request) -> Slices:
-    yield from _setting_one_shots(view, caller, request)
-    for paths, watch in (
-        (request.persistent_watches, WatchKind.PERSISTENT),
-        (request.recursive_watches, WatchKind.RECURSIVE),
-    ):
-        for place, path in enumerate(_listed(paths), 1):
-            view.watches.add(caller.watcher, path, watch)
-            if place % SLICE_PATHS == 0:
-                yield
-    return []
+def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, bytes]]:
+    """Go through a SetWatchesRequest or a SetWatches2Request."""
+    try:
+        _, at = jute.decode(_Since, frame, BODY_AT)
+        for each in lists:
+            length, at = jute.decode(_Length, frame, at)
+            if length.count < 0:
+                raise MarshallingError("null list of paths")
+            for _ in range(length.count):
+                watched, at = jute.decode(_Watched, frame, at)
+                yield each, watched.path.encode()
+    except jute.DecodeError as error:
+        raise MarshallingError(str(error)) from error
 
 
-def _setting_one_shots(view: ReadView, caller: Caller, request: SetWatchesRequest) -> Slices:
-    """Set them one by one.
+def _setting(
+    view: ReadView, caller: Caller, since: int, paths: Iterable[tuple[_List, bytes]]
+) -> Slices:
+    """Tell of what was missed, or set the watch where nothing was.
 
     Each path is looked up when its turn comes: the client is told of what it missed till then, and
     gets no answer of a later state before it was told of all.
     """
-    since = request.relative_zxid
-
-    def data_event(record: bytes) -> int | None:
-        return EventType.NODE_DATA_CHANGED if znode.mzxid_of(record) > since else None
-
-    def exist_event(_record: bytes) -> int | None:
-        return EventType.NODE_CREATED
-
-    def child_event(record: bytes) -> int | None:
-        return EventType.NODE_CHILDREN_CHANGED if znode.pzxid_of(record) > since else None
-
-    deleted = EventType.NODE_DELETED
-    for paths, watch, event_of, when_missing in (
-        (request.data_watches, WatchKind.DATA, data_event, deleted),
-        (request.exist_watches, WatchKind.DATA, exist_event, None),
-        (request.child_watches, WatchKind.CHILDREN, child_event, deleted),
-    ):
-        for place, path in enumerate(_listed(paths), 1):
-            _catch_up(view, caller, path, watch, event_of, when_missing)
-            if place % SLICE_PATHS == 0:
-                yield
+    for place, (named_in, path) in enumerate(paths, 1):
+        record = event = None
+        if named_in in _ONE_SHOTS:
+            record = view.tree.node(path or ROOT)
+            event = _missed(named_in, record, since)
+        if event is None:
+            view.watches.add(caller.watcher, path, _KINDS[named_in])
+        # An event about a node that the caller may not read is dropped, as at any delivery.
+        elif record is None or may_read(znode.acl_of(record), caller.identities):
+            caller.deliver(event, path, _CAUGHT_UP)
+        if place % SLICE_PATHS == 0:
+            yield
     return []
 
 
-def _catch_up(
-    view: ReadView,
-    caller: Caller,
-    path: bytes,
-    watch: WatchKind,
-    event_of: Callable[[bytes], int | None],
-    when_missing: int | None,
-) -> None:
-    """Tell of what was missed, or set the watch where nothing was."""
-    record = view.tree.node(path or ROOT)
-    event = when_missing if record is None else event_of(record)
-    if event is None:
-        view.watches.add(caller.watcher, path, watch)
-    # An event about a node that the caller may not read is dropped, as at any delivery.
-    elif record is None or may_read(znode.acl_of(record), caller.identities):
-        caller.deliver(event, path, _CAUGHT_UP)
-
-
-def _listed(paths: tuple[str, ...] | None) -> list[bytes]:
-    if paths is None:
-        raise MarshallingError("null list of paths")
-    return [path.encode() for path in paths]
+def _missed(named_in: _List, record: bytes | None, since: int) -> EventType | None:
+    """Return the event that a one-shot watch would have heard after the zxid `since`."""
+    if named_in is _List.EXIST:
+        return None if record is None else EventType.NODE_CREATED
+    if record is None:
+        return EventType.NODE_DELETED
+    if named_in is _List.DATA:
+        return EventType.NODE_DATA_CHANGED if znode.mzxid_of(record) > since else None
+    return EventType.NODE_CHILDREN_CHANGED if znode.pzxid_of(record) > since else None
 
 
 def _path_and_type(frame: bytes) -> tuple[bytes, WatcherType]:

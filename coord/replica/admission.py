@@ -41,6 +41,7 @@ from coord.operations.table import KINDS, RequestKind
 from coord.replica.connections import Connection, InFlightRequest
 from coord.replica.leases import ReplicaLease
 from coord.replica.local_sessions import LocalSessions, is_withdrawn
+from coord.replica.long_requests import BACKLOG_BYTES
 from coord.replica.origin import Origin
 from coord.replica.throttle import Throttle
 from coord.state.sessions import BARRED, LOCAL_IDS, password_of
@@ -312,6 +313,8 @@ class Admission:
             return False  # rule 1
         is_ahead = request.last_zxid_seen > state.zxid  # rule 4
         if not is_ahead and self.local.is_for(request, state):
+            if self._origin.pending_bytes > BACKLOG_BYTES:
+                return False  # as an ATTACH would wait: who leaves, leaves its writes behind
             return self.local.admit(connection, request.session_id, state)
         self._attach(connection, request, now_ms)
         return True

@@ -27,6 +27,7 @@ from coord.operations.slices import Slices
 from coord.replica.connections import OUTBOX_PAUSE_BYTES, PARKED_BYTES, Connection
 from coord.replica.origin import Origin
 from coord.replica.outbox import FINISH_MS, SlicedReplies
+from coord.state.watches import WatchTable
 
 PENDING_BYTES_MAX: Final = 64 << 20
 """Bytes of writes that wait to be applied, over all clients of a replica; beyond it, clients with
@@ -53,6 +54,7 @@ class BackPressure:
     def __init__(
         self,
         origin: Origin,
+        watches: WatchTable,
         take: Callable[[Connection, bytes], None],
         cut_off: Callable[[Connection, str], None],
     ) -> None:
@@ -69,6 +71,7 @@ class BackPressure:
         self.is_urgent = False
         """Whether somebody waits for nothing but the next turn."""
         self._origin = origin
+        self._watches = watches
         self._take = take
         self._cut_off = cut_off
         self._answered_bytes = 0
@@ -85,7 +88,7 @@ class BackPressure:
     @property
     def can_go_on(self) -> bool:
         """Whether it is worth while to come back at once, though nothing else happens."""
-        return self.is_urgent or bool(self.sliced)
+        return self.is_urgent or bool(self.sliced) or self._watches.needs_sweep
 
     def look_at(self, connection: Connection) -> None:
         """It has sent something: let it wait if that spent its budget."""
@@ -118,14 +121,16 @@ class BackPressure:
             connection.park_first(frame)
         else:
             self.sliced.begin(connection, reply)
+            self._answered_bytes += TURN_BYTES // 4  # for its first slice
 
     # ------------------------------------------------------------------------------- going on
 
     def go_on(self) -> None:
-        """Make a slice, and let go on whom nothing holds back any longer."""
+        """Make a slice, sweep dropped watches, and let go on whom nothing holds back any longer."""
         self.is_urgent = False
         if self.sliced:
             self.sliced.make_slice()
+        self._watches.sweep()
         waiting = list(self.waiting)
         self._unsent_bytes = sum([connection.outbox_bytes for connection in waiting])
         is_much = self._unsent_bytes > UNSENT_BYTES_MAX

@@ -10,13 +10,14 @@ Rules (numbers are referred to in the code):
    the reads parked behind that reply. Only then is the next operation applied.
 3. A connection is attached when its ATTACH has been applied here, not before: until then its bytes
    are kept. So it never sees a state older than one it saw elsewhere.
-4. No queue grows without bound: see the limits in `connections` and `back_pressure`.
+4. No queue grows without bound: see the limits in `connections`, `back_pressure`,
+   `long_requests` and `memory`.
 5. Who was silent for a whole timeout is not heard, but cut: the end of the session may be on its
    way, and an answer would say that it lives. It lives on if the client resumes it before that end
    is applied, which names the attachment that was silent.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from struct import Struct
 from typing import Final
 
@@ -33,11 +34,13 @@ from coord.replica.admission import ATTACH, Admission, ReadOnly, RefusalLog
 from coord.replica.audit import Audit, entries
 from coord.replica.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.changes import PendingChanges
-from coord.replica.connections import OWED_BYTES_MAX, Connection, InFlightRequest
+from coord.replica.connections import OWED_BYTES_MAX, Connection, InFlightRequest, host_of
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.leases import LatePings, ReadBarriers, ReplicaLease
 from coord.replica.local_sessions import LocalSessions
+from coord.replica.long_requests import SHORT_BYTES_MAX, LongRequests
 from coord.replica.measurements import Latency
+from coord.replica.memory import GROWTH, MemoryBudget, base_bytes
 from coord.replica.origin import Origin
 from coord.replica.outbox import Listings, Transport, reply_of
 from coord.replica.reconfig_replies import ReconfigReplies
@@ -80,6 +83,9 @@ UNLED: Final = "clients are sent to other replicas: no leader confirms this one"
 TOO_MANY_OF_ONE: Final = "it has more connections than connections_per_host allows"
 LOST_WRITES: Final = "it has seen writes in its session that this ensemble has lost"
 STRANGER: Final = "it has not shown who it is, as require_auth demands"
+COMMAND_LOOKS: Final = 4000
+"""The answer to a four-letter word looks at each connection: so many looks in one round, and 20
+answers at most."""
 LOOKS_PER_MS: Final = 20
 """So many connections are looked at for each ms that passes: with very many, not in every tick."""
 
@@ -117,7 +123,9 @@ class Clients(Audience):
         self.over: set[int] = set()
         """Sessions that ended, likewise."""
         self.refusal_log = RefusalLog(warn)
-        self.back_pressure = BackPressure(origin, self._take_parked, self.cut_off)
+        self.back_pressure = BackPressure(origin, watches, self._take_parked, self.cut_off)
+        self.long_requests = LongRequests(origin, self.cut_off)
+        self.memory = MemoryBudget(self.connections, watches, self.cut_off)
         self.read_only = ReadOnly(self._answer, self._authenticate)
         self.admission = Admission(
             lease,
@@ -133,14 +141,14 @@ class Clients(Audience):
         self.commands: list[tuple[Connection, str]] = []
         """Four-letter words that are not answered yet."""
         self._listings = Listings(self.back_pressure.sliced)
+        self._take_defaults()
+
+    def _take_defaults(self) -> None:
+        """Set the figures, and what the replica's settings may change."""
         self.received_count = self.sent_count = 0
         """Requests and replies of connections that are gone; those of living ones stand in them."""
         self.latency = Latency()
         self.disk_reserve = DiskReserve()
-        self._take_defaults()
-
-    def _take_defaults(self) -> None:
-        """Set what the replica's settings may change."""
         self.audit: Audit | None = None
         """Takes what is told of each write; None: nothing is."""
         self.request_bytes_max = FRAME_BYTES_MAX  # who sends a longer one is cut off
@@ -151,12 +159,13 @@ class Clients(Audience):
 
     def opened(self, transport: Transport, address: str, shown: tuple[Id, ...] = ()) -> Connection:
         """A client has connected from `address` (host:port), and has `shown` who it is besides."""
-        host = _host_of(address)
+        host = host_of(address)
         identities = (Id("ip", host), *self.machine.known(shown))
         connection = Connection(transport, address, identities, self.now_ms, self.request_bytes_max)
         self.connections.add(connection)
         if not self.admission.throttle.opened(host):
             self.cut_off(connection, TOO_MANY_OF_ONE)
+        self.memory.grown(base_bytes(connection))
         return connection
 
     def closed(self, connection: Connection) -> None:
@@ -164,7 +173,7 @@ class Clients(Audience):
         self.received_count += connection.received_count
         self.sent_count += connection.sent_count
         self.connections.discard(connection)
-        self.admission.throttle.closed(_host_of(connection.address))
+        self.admission.throttle.closed(host_of(connection.address))
         self.back_pressure.waiting.pop(connection, None)
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault, self.now_ms)
@@ -172,6 +181,7 @@ class Clients(Audience):
         if self.attached.get(connection.session_id) is connection:
             del self.attached[connection.session_id]
         self.watches.drop(connection)
+        self.long_requests.closed(connection)
         self.late_pings.forget(connection)
         self.read_only.forget(connection)
         self.admission.local.closed(connection)
@@ -187,11 +197,21 @@ class Clients(Audience):
         except FrameError as error:
             self.cut_off(connection, str(error))
             return
+        if connection.long_bytes or connection.protocol.wanted_bytes > SHORT_BYTES_MAX:
+            self.long_requests.came(connection, self.now_ms, has_finished=bool(events))
+        if connection.is_read_only:
+            self.read_only.received(connection, events, self.machine.zxid)
+        else:
+            self._handle(connection, events)
+        if connection.outbox_bytes - unsent_bytes > PORTION_BYTES:
+            self.back_pressure.answered(connection.outbox_bytes - unsent_bytes)
+        if connection.queue or connection.parking or connection.over_budget:
+            self.back_pressure.look_at(connection)
+        self.memory.grown(GROWTH * len(data))
+
+    def _handle(self, connection: Connection, events: Sequence[ServerEvent]) -> None:
         if connection.attachment:
             self.touched.add(connection.session_id)
-        elif connection.is_read_only:
-            self.read_only.received(connection, events, self.machine.zxid)
-            events = ()
         for event in events:
             if connection.ending:
                 break
@@ -199,10 +219,6 @@ class Clients(Audience):
                 self._request(connection, event)
             else:
                 self._greet(connection, event)
-        if connection.outbox_bytes - unsent_bytes > PORTION_BYTES:
-            self.back_pressure.answered(connection.outbox_bytes - unsent_bytes)
-        if connection.queue or connection.parking or connection.over_budget:
-            self.back_pressure.look_at(connection)
 
     def cut_off(self, connection: Connection, reason: str) -> None:
         """Close a connection for what its client did; the operator is told."""
@@ -225,8 +241,11 @@ class Clients(Audience):
                 self._turn_away(connection, TOO_MANY)
 
     def answer_commands(self, answer: Callable[[str], bytes | Slices]) -> None:
-        """Answer the four-letter words that have come."""
-        commands, self.commands = self.commands, []
+        """Answer the first of the four-letter words that have come."""
+        count = 1 + COMMAND_LOOKS // (COMMAND_LOOKS // 20 + len(self.connections))
+        commands, self.commands = self.commands[:count], self.commands[count:]
+        if self.commands:
+            self.back_pressure.is_urgent = True
         for connection, word in commands:
             text = answer(word)
             if isinstance(text, bytes):
@@ -283,14 +302,19 @@ class Clients(Audience):
         except ZooKeeperError as error:
             self._tell_of_misuse(connection, opcode, frame, error)
             self._reply_error(connection, xid, opcode, error.code)
+            if opcode in SET_WATCHES and error.code == QuotaExceeded.code:
+                _close_without_watches(connection)
             return
         if not isinstance(body, bytes):
+            if opcode in SET_WATCHES:
+                body = _closing_if_refused(connection, body)
             reply = reply_of(body, xid, zxid)
             self.back_pressure.answer_in_slices(connection, frame, reply)
             return
         connection.write(encode_reply(xid, zxid, 0, body), 1)
         if connection.outbox_bytes > self.back_pressure.portion:
             self.back_pressure.park(connection)
+            self.memory.grown(len(body))
 
     def _tell_of_misuse(
         self, connection: Connection, opcode: int, frame: bytes, error: ZooKeeperError
@@ -442,6 +466,8 @@ class Clients(Audience):
         """Time has passed: attach clients that had to wait, cut those that are overdue."""
         self.admission.tick(self.machine, self.connections, self.now_ms)
         self._reconfig_replies.tick(self.now_ms)
+        self.long_requests.tick(self.now_ms)
+        self.memory.grown(0)  # parked requests may have set watches
         for session in self.back_pressure.tick(self.now_ms):
             self.touched.add(session)
             if (connection := self.attached.get(session)) is not None:
@@ -603,5 +629,16 @@ class Clients(Audience):
             read = connection.next_read(zxid)
 
 
-def _host_of(address: str) -> str:
-    return address.rpartition(":")[0].strip("[]")
+def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
+    """Set watches again; see `_close_without_watches`."""
+    try:
+        return (yield from slices)
+    except QuotaExceeded:
+        _close_without_watches(connection)
+        raise
+
+
+def _close_without_watches(connection: Connection) -> None:
+    """Clients ignore the error of a setWatches, and would wait for events that never come."""
+    connection.fault = "it sets more watches again than one connection may have"
+    connection.finish()

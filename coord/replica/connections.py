@@ -95,6 +95,7 @@ class Connection(Outbox):
         "is_read_only",
         "last_operation",
         "lease_lost_ms",
+        "long_bytes",
         "longest_write",
         "opened_ms",
         "owed_bytes",
@@ -144,6 +145,8 @@ class Connection(Outbox):
         """Those requests; they count in `queue_bytes`."""
         self.paused = False
         """Whether reading from it is stopped."""
+        self.long_bytes = 0
+        """The length of the request for which it has room in `long_requests`, which writes this."""
         self.stops = 0
         """For how many reasons it is not read from, beside its own budget."""
         self.unread_bytes = 0
@@ -389,7 +392,7 @@ class Connection(Outbox):
         if not self.paused:
             return False
         before, self.unread_bytes = self.unread_bytes, self.transport.unread_bytes()
-        return bool(self.queue) or self.unread_bytes > before
+        return bool(self.queue) or self.stops > 0 or self.unread_bytes > before
 
     @property
     def over_budget(self) -> bool:
@@ -415,6 +418,11 @@ class Connection(Outbox):
         self.transport = NOWHERE
         self.caller.watcher = None
         self.caller.deliver = _unheard
+
+
+def host_of(address: str) -> str:
+    """Return the host of a `host:port`."""
+    return address.rpartition(":")[0].strip("[]")
 
 
 def _unheard(_event: int, _path: bytes, _zxid: int) -> None:

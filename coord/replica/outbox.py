@@ -91,6 +91,7 @@ class Outbox:
         "sent_count",
         "stuck_ms",
         "transport",
+        "unsent_parts",
     )
 
     def __init__(self, transport: Transport) -> None:
@@ -98,6 +99,8 @@ class Outbox:
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
+        self.unsent_parts = 0
+        """In how many objects the driver holds what it could not send; it writes this itself."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
         """More than the constant while a long reply is in it, which alone may be longer."""
         self.held: deque[SlicedReply | bytes] = deque()

@@ -6,12 +6,16 @@ Rules (the first four are ZooKeeper's)
 2. One trigger gives a watcher one event, however many watches it has there.
 3. Data and child watches are consumed by a trigger, delivered or not; the others stay.
 4. A deletion triggers data and child watches alike; a recursive watch hears of no child list.
-5. All watches of one watcher have a budget in bytes: nothing a client sends grows for ever.
+5. All watches of one watcher have a budget in bytes: nothing a client sends grows for ever. The
+   budget of all watchers together is that of `coord.replica.memory`.
+6. A watcher that is dropped hears nothing from then on. Its watches are swept out slice by slice,
+   at least as fast as new ones come.
 """
 
+from collections import deque
 from collections.abc import Collection, Hashable, Iterator
 from enum import IntFlag
-from typing import Final
+from typing import Final, TypeVar
 
 from coord.state.paths import ROOT
 from coord.wire.errors import QuotaExceeded
@@ -29,6 +33,7 @@ class WatchKind(IntFlag):
 
 _ONE_SHOT: Final = int(WatchKind.DATA | WatchKind.CHILDREN)
 _RECURSIVE: Final = int(WatchKind.RECURSIVE)
+_CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 
 # Which watches an event reaches on its own path.
 _HEARD_BY: Final = {
@@ -52,137 +57,265 @@ _NAMED_BY: Final = {
     WatcherType.PERSISTENT_RECURSIVE: int(WatchKind.RECURSIVE),
 }
 
-_WATCH_BYTES: Final = 200
-"""What a watch costs besides its path: two entries of dictionaries."""
-
+WATCH_BYTES: Final = 160
+"""What a watch costs besides its path: two entries of dictionaries, and an object for the path."""
 BUDGET_BYTES: Final = 64 << 20
-"""Room for 200,000 watches on paths of 100 bytes; Curator's caches set two for each znode."""
+"""Room for 250,000 watched paths of 100 bytes."""
+SWEEP_BYTES: Final = 256 << 10
+"""Of dropped watches, so much is swept out in one slice: a millisecond or two."""
+_AT_ONCE_BYTES: Final = 4 << 10
+"""A watcher with no more is swept out when it is dropped."""
+_SHARDS: Final = 1024
+"""A dictionary stands still whenever it grows: one of all paths would for a third of a second."""
+_SLASH: Final = ord("/")
+
+Key = TypeVar("Key")
+Value = TypeVar("Value")
+
+
+def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
+    """Return a copy of a dictionary that has lost most of its entries: it keeps their room."""
+    return dict(entries) if entries.__sizeof__() > 1000 + 100 * len(entries) else entries
+
+
+class _PathIndex:
+    """The numbers of the watchers of each path, in the order in which they came.
+
+    Most paths have one watcher, which takes no dictionary of its own. The garbage collector does
+    not look into dictionaries that hold only numbers and bytes.
+    """
+
+    def __init__(self) -> None:
+        self.shards: list[dict[bytes, int | dict[int, None]]] = [{} for _ in range(_SHARDS)]
+        self.path_count = 0
+
+    def at(self, path: bytes) -> list[int]:
+        here = self.shards[hash(path) % _SHARDS].get(path)
+        if here is None:
+            return []
+        return [here] if isinstance(here, int) else list(here)
+
+    def add(self, path: bytes, number: int) -> None:
+        shard = self.shards[hash(path) % _SHARDS]
+        here = shard.get(path)
+        if here is None:
+            shard[path] = number
+            self.path_count += 1
+        elif isinstance(here, int):
+            shard[path] = {here: None, number: None}
+        else:
+            here[number] = None
+
+    def remove(self, path: bytes, number: int) -> None:
+        place = hash(path) % _SHARDS
+        shard = self.shards[place]
+        here = shard[path]
+        if isinstance(here, int):
+            del shard[path]
+            self.path_count -= 1
+            self.shards[place] = _compact(shard)
+        else:
+            del here[number]
+            shard[path] = next(iter(here)) if len(here) == 1 else _compact(here)
+
+
+class _Watches:
+    """Those of one watcher."""
+
+    def __init__(self, watcher: Hashable, number: int) -> None:
+        self.watcher = watcher
+        self.number = number
+        self.kinds: dict[bytes, int] = {}
+        """By path, as a set of `WatchKind`."""
+        self.spent_bytes = 0
+
+
+def _cost(path: bytes, kinds: int) -> int:
+    """Return what watches on one path count for; a recursive one stands in two indexes."""
+    if not kinds:
+        return 0
+    return len(path) + (WATCH_BYTES * 3 // 2 if kinds & _RECURSIVE else WATCH_BYTES)
 
 
 class WatchTable:
     """The watches of all connections of one replica."""
 
     def __init__(self, budget_bytes: int = BUDGET_BYTES) -> None:
-        self._budget_bytes = budget_bytes
-        self._by_path: dict[bytes, dict[Hashable, int]] = {}
-        self._by_watcher: dict[Hashable, dict[bytes, None]] = {}
-        self._spent_bytes: dict[Hashable, int] = {}
-        self._recursive = 0
-        self._pairs = 0
-
-    @property
-    def count(self) -> int:
+        self.count = 0
         """How many pairs of a path and a watcher there are."""
-        return self._pairs
+        self.spent_bytes = 0
+        """What they count for."""
+        self._budget_bytes = budget_bytes
+        self._by_watcher: dict[Hashable, _Watches] = {}
+        self._by_number: dict[int, _Watches] = {}
+        self._numbered = 0
+        self._all = _PathIndex()
+        self._recursive = _PathIndex()
+        self._recursive_lengths: dict[int, int] = {}
+        """How many recursive watches are on paths of each length."""
+        self._dropped: deque[_Watches] = deque()
 
     @property
     def path_count(self) -> int:
-        """How many paths are watched."""
-        return len(self._by_path)
+        """How many paths are watched; those of dropped watchers count until they are swept."""
+        return self._all.path_count
 
     @property
     def watcher_count(self) -> int:
         """How many connections watch."""
         return len(self._by_watcher)
 
+    @property
+    def needs_sweep(self) -> bool:
+        """Whether watches of dropped watchers are left."""
+        return bool(self._dropped)
+
     def by_path(self) -> Iterator[tuple[bytes, tuple[Hashable, ...]]]:
-        """Go through the watched paths and their watchers, for administrators."""
-        for path, watchers in self._by_path.items():
-            yield path, tuple(watchers)
+        """Go through the watched paths and their watchers; the table may change meanwhile."""
+        for place in range(_SHARDS):
+            for path in list(self._all.shards[place]):
+                if living := self._living(self._all, path):
+                    yield path, tuple([each.watcher for each in living])
 
     def paths_of(self, watcher: Hashable) -> tuple[bytes, ...]:
         """Return the paths that one connection watches."""
-        return tuple(self._by_watcher.get(watcher, ()))
+        own = self._by_watcher.get(watcher)
+        return () if own is None else tuple(own.kinds)
+
+    def bytes_of(self, watcher: Hashable) -> int:
+        """Return what the watches of one connection count for."""
+        own = self._by_watcher.get(watcher)
+        return 0 if own is None else own.spent_bytes
 
     def add(self, watcher: Hashable, path: bytes, watch: int) -> None:
         """Set a watch; again is as good as once. Raises QuotaExceeded over the budget."""
-        here = self._by_path.get(path)
-        if here is None:
-            here = {}
-        watches = here.get(watcher, 0)
-        if watches & watch == watch:
+        own = self._by_watcher.get(watcher)
+        if own is None:
+            self._numbered += 1
+            own = _Watches(watcher, self._numbered)
+        kinds = own.kinds.get(path, 0)
+        wanted = kinds | int(watch)
+        if wanted == kinds:
             return
-        if not watches:
-            self._spend(watcher, path)
-            self._by_watcher.setdefault(watcher, {})[path] = None
-            self._by_path[path] = here
-            self._pairs += 1
-        if watch & _RECURSIVE:
-            self._recursive += 1
-        here[watcher] = watches | watch
+        more_bytes = _cost(path, wanted) - _cost(path, kinds)
+        if own.spent_bytes + more_bytes > self._budget_bytes:
+            raise QuotaExceeded(f"watches of one connection take over {self._budget_bytes} bytes")
+        if self._dropped:
+            self.sweep(more_bytes)
+        if not own.kinds:
+            self._by_watcher[watcher] = self._by_number[own.number] = own
+        own.kinds[path] = wanted
+        own.spent_bytes += more_bytes
+        self.spent_bytes += more_bytes
+        if not kinds:
+            self._all.add(path, own.number)
+            self.count += 1
+        if wanted & ~kinds & _RECURSIVE:
+            self._recursive.add(path, own.number)
+            self._recursive_lengths[len(path)] = self._recursive_lengths.get(len(path), 0) + 1
 
     def contains(self, watcher: Hashable, path: bytes, which: WatcherType) -> bool:
         """Tell whether a watcher has such a watch there."""
-        return bool(self._by_path.get(path, {}).get(watcher, 0) & _NAMED_BY[which])
+        own = self._by_watcher.get(watcher)
+        return own is not None and bool(own.kinds.get(path, 0) & _NAMED_BY[which])
 
     def remove(self, watcher: Hashable, path: bytes, which: WatcherType) -> bool:
         """Remove such watches; tell whether there were any."""
-        watches = self._by_path.get(path, {}).get(watcher, 0)
-        named = watches & _NAMED_BY[which]
-        if named:
-            self._leave(watcher, path, watches, watches & ~named)
-        return bool(named)
+        if not self.contains(watcher, path, which):
+            return False
+        self._take_away(self._by_watcher[watcher], path, _NAMED_BY[which])
+        return True
 
     def drop(self, watcher: Hashable) -> None:
-        """Remove all watches of a connection that is gone."""
-        for path in self.paths_of(watcher):
-            self._leave(watcher, path, self._by_path[path][watcher], 0)
+        """Remove all watches of a connection that is gone (rule 6)."""
+        own = self._by_watcher.pop(watcher, None)
+        if own is None:
+            return
+        del self._by_number[own.number]
+        self.count -= len(own.kinds)
+        self.spent_bytes -= own.spent_bytes
+        own.watcher = None
+        self._dropped.appendleft(own)
+        if own.spent_bytes <= _AT_ONCE_BYTES:
+            self.sweep(own.spent_bytes)
+
+    def sweep(self, size: int = SWEEP_BYTES) -> None:
+        """Free so many bytes of the watches of dropped watchers."""
+        while size > 0 and self._dropped:
+            own = self._dropped[0]
+            path, kinds = own.kinds.popitem()
+            self._unlist(own.number, path, kinds, 0)
+            size -= _cost(path, kinds)
+            if not own.kinds:
+                self._dropped.popleft()
 
     def trigger(self, event: int, path: bytes) -> Collection[Hashable]:
         """Return who is to be told of this event, each once, and consume one-shot watches."""
-        here = self._by_path.get(path)
-        if here is None and not self._recursive:
+        if not self.count:
             return ()
         told: dict[Hashable, None] = {}
-        if here is not None:
-            self._trigger_here(event, path, here, told)
-        if self._recursive and event != EventType.NODE_CHILDREN_CHANGED:
-            self._trigger_above(path, told)
+        for own in self._living(self._all, path):
+            heard = own.kinds[path] & _HEARD_BY[event]
+            if heard:
+                told[own.watcher] = None
+                if heard & _ONE_SHOT:
+                    self._take_away(own, path, heard & _ONE_SHOT)
+        if self._recursive_lengths and event != _CHILDREN_CHANGED and path != ROOT:
+            for length in self._lengths_above(path):
+                for own in self._living(self._recursive, path[:length]):
+                    told[own.watcher] = None
         return told
 
-    def _trigger_here(
-        self, event: int, path: bytes, here: dict[Hashable, int], told: dict[Hashable, None]
-    ) -> None:
-        heard_by = _HEARD_BY[event]
-        for watcher, watches in tuple(here.items()):
-            heard = watches & heard_by
-            if heard:
-                told[watcher] = None
-                if heard & _ONE_SHOT:
-                    self._leave(watcher, path, watches, watches & ~(heard & _ONE_SHOT))
+    def _lengths_above(self, path: bytes) -> list[int]:
+        """Return the lengths of the ancestors that may have a recursive watch, longest first.
 
-    def _trigger_above(self, path: bytes, told: dict[Hashable, None]) -> None:
-        """Add who watches an ancestor with all below it."""
-        by_path = self._by_path
-        cut = len(path)
-        while path != ROOT and cut > 0:
-            cut = path.rfind(b"/", 0, cut)
-            watchers = by_path.get(path[:cut] or ROOT)
-            if watchers is not None:
-                told.update((each, None) for each, on in watchers.items() if on & _RECURSIVE)
-
-    def _spend(self, watcher: Hashable, path: bytes) -> None:
-        spent_bytes = self._spent_bytes.get(watcher, 0) + len(path) + _WATCH_BYTES
-        if spent_bytes > self._budget_bytes:
-            raise QuotaExceeded(f"watches of one connection take over {self._budget_bytes} bytes")
-        self._spent_bytes[watcher] = spent_bytes
-
-    def _leave(self, watcher: Hashable, path: bytes, watches: int, left: int) -> None:
-        """Leave a watcher only some of its watches on a path."""
-        if (watches & ~left) & _RECURSIVE:
-            self._recursive -= 1
-        here = self._by_path[path]
-        if left:
-            here[watcher] = left
-            return
-        del here[watcher]
-        self._pairs -= 1
-        if not here:
-            del self._by_path[path]
-        paths = self._by_watcher[watcher]
-        del paths[path]
-        if paths:
-            self._spent_bytes[watcher] -= len(path) + _WATCH_BYTES
+        It goes through the lengths that are watched or through the ancestors, whichever are fewer.
+        """
+        watched = self._recursive_lengths
+        if len(watched) <= path.count(b"/"):
+            size = len(path)
+            lengths = [at for at in watched if 1 < at < size and path[at] == _SLASH]
+            lengths.sort(reverse=True)
         else:
-            del self._by_watcher[watcher]
-            del self._spent_bytes[watcher]
+            lengths = []
+            at = path.rfind(b"/")
+            while at > 0:
+                if at in watched:
+                    lengths.append(at)
+                at = path.rfind(b"/", 0, at)
+        if len(ROOT) in watched:
+            lengths.append(len(ROOT))
+        return lengths
+
+    def _living(self, index: _PathIndex, path: bytes) -> list[_Watches]:
+        by_number = self._by_number
+        return [by_number[number] for number in index.at(path) if number in by_number]
+
+    def _take_away(self, own: _Watches, path: bytes, named: int) -> None:
+        """Remove some kinds of a watcher's watches on a path."""
+        kinds = own.kinds[path]
+        left = kinds & ~named
+        freed_bytes = _cost(path, kinds) - _cost(path, left)
+        own.spent_bytes -= freed_bytes
+        self.spent_bytes -= freed_bytes
+        self._unlist(own.number, path, kinds, left)
+        if left:
+            own.kinds[path] = left
+            return
+        self.count -= 1
+        del own.kinds[path]
+        if own.kinds:
+            own.kinds = _compact(own.kinds)
+        else:
+            del self._by_watcher[own.watcher]
+            del self._by_number[own.number]
+
+    def _unlist(self, number: int, path: bytes, kinds: int, left: int) -> None:
+        """Take a watcher out of the indexes that it is no longer to be found by."""
+        if not left:
+            self._all.remove(path, number)
+        if kinds & ~left & _RECURSIVE:
+            self._recursive.remove(path, number)
+            self._recursive_lengths[len(path)] -= 1
+            if not self._recursive_lengths[len(path)]:
+                del self._recursive_lengths[len(path)]

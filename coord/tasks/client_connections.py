@@ -9,6 +9,7 @@ from typing import Final
 
 from coord.replica.clients import Clients
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
+from coord.replica.memory import OBJECT_BYTES
 from coord.tasks.faults import OWN_FAULTS, described
 from coord.tasks.poller import READ, SEND_BYTES, WRITE, Poller, receive, send_buffer_of
 from coord.tasks.tcp import limit_unsent
@@ -24,6 +25,7 @@ class ClientSocket:
 
     __slots__ = (
         "_clients",
+        "_counted_bytes",
         "_events",
         "_marked",
         "_poller",
@@ -46,6 +48,7 @@ class ClientSocket:
         self._socket = sock
         self._send_buffer = send_buffer_of(sock)
         self._marked = False
+        self._counted_bytes = 0
         self._events = READ
         with contextlib.suppress(OSError):  # a pair of sockets without a network
             limit_unsent(sock)
@@ -72,7 +75,8 @@ class ClientSocket:
     def ready(self, events: int) -> None:
         """The socket can be read or written, or is broken."""
         if events & (READ | BROKEN) and not self.connection.paused:
-            data = receive(self._socket)
+            size = self._clients.long_requests.read_size(self.connection, self._poller.share_bytes)
+            data = receive(self._socket, size)
             if data == b"":
                 self._hear_end()
                 return
@@ -120,6 +124,7 @@ class ClientSocket:
         if connection.parking and connection.outbox_bytes <= OUTBOX_PAUSE_BYTES:
             self._clients.back_pressure.is_urgent = True
         if empty:
+            self._counted_bytes = connection.unsent_parts = 0
             if connection.close_when_sent and not connection.held:
                 self.close()
                 return
@@ -127,10 +132,19 @@ class ClientSocket:
             self._clients.cut_off(connection, "events pile up that it does not take")
             self.close()
             return
+        else:
+            self._count_unsent()
         wanted = (0 if connection.paused else READ) | (0 if empty else WRITE)
         if wanted != self._events:
             self._events = wanted
             self._poller.change(self._socket.fileno(), wanted)
+
+    def _count_unsent(self) -> None:
+        """Tell the replica's budget of what has come to lie here."""
+        connection, before = self.connection, self._counted_bytes
+        connection.unsent_parts = self._send_buffer.part_count
+        self._counted_bytes = connection.outbox_bytes + connection.unsent_parts * OBJECT_BYTES
+        self._clients.memory.grown(max(0, self._counted_bytes - before))
 
     def close(self) -> None:
         """Close the socket; the session lives on."""

@@ -36,6 +36,8 @@ class Poller:
         self._epoll = select.epoll()
         self._handlers: dict[int, Handler] = {}
         self._dirty: list[Handler] = []
+        self.share_bytes = RECEIVE_BYTES
+        """What each client that is ready now may be read for: a round takes no longer for many."""
 
     def fileno(self) -> int:
         """Descriptor that is readable when any handler is ready."""
@@ -66,6 +68,8 @@ class Poller:
     def serve(self, ready: list[tuple[int, int]]) -> None:
         """Let the handlers of what is ready do their part."""
         handlers = self._handlers
+        if ready:
+            self.share_bytes = RECEIVE_BYTES // len(ready)
         for descriptor, events in ready:
             handler = handlers.get(descriptor)
             if handler is not None:
@@ -103,10 +107,11 @@ _buffer: Final = bytearray(RECEIVE_BYTES)
 _view: Final = memoryview(_buffer)
 
 
-def receive(sock: Stream) -> bytes | None:
+def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
     """What has come; b"" at the end of the stream, or when it is broken; None: nothing yet.
 
     For much at once `socket.recv` maps fresh memory in each call: that is copied out of one buffer.
+    It reads about `size` bytes at most; over TLS, all that one portion of records holds.
     """
     begun = b""
     try:
@@ -114,7 +119,9 @@ def receive(sock: Stream) -> bytes | None:
             begun = sock.recv(SHORT_BYTES)
             if len(begun) < SHORT_BYTES:
                 return begun
-        size = sock.recv_into(_buffer)
+            size = sock.recv_into(_buffer, min(size, RECEIVE_BYTES))
+        else:
+            size = sock.recv_into(_buffer)
     except BlockingIOError:
         return begun or None
     except OSError:
@@ -133,6 +140,11 @@ class SendBuffer:
         self._offset = 0
         """How much of the first part is gone."""
         self.unsent_bytes = 0
+
+    @property
+    def part_count(self) -> int:
+        """In how many objects the unsent bytes are."""
+        return len(self._parts)
 
     def put(self, data: bytes) -> None:
         """Add bytes at the end."""

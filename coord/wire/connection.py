@@ -115,6 +115,16 @@ class ServerConnection:
         """What has come and cannot be looked at before the session is there."""
         return len(self._kept)
 
+    @property
+    def unfinished_bytes(self) -> int:
+        """What has come of a request that is not whole."""
+        return self._frames.held_bytes
+
+    @property
+    def wanted_bytes(self) -> int:
+        """How long that request will be; 0: there is none."""
+        return self._frames.wanted_bytes
+
     def let_go(self) -> None:
         """The connection is over: keep nothing of what has come."""
         self._state = ServerState.CLOSED

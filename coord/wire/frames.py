@@ -52,6 +52,11 @@ class FrameBuffer:
         """Length of the frame that is not whole, as far as it has come."""
         return len(self._held)
 
+    @property
+    def wanted_bytes(self) -> int:
+        """Length of that frame when it is whole, as far as that is known; 0: there is none."""
+        return self._wanted if self._held else 0
+
     def drop(self) -> None:
         """Forget it: nothing more will come."""
         self._held = bytearray()

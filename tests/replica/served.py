@@ -27,9 +27,9 @@ class ServedClient:
 
     is_secure = False
 
-    def __init__(self, served: "Served") -> None:
+    def __init__(self, served: "Served", host: str = "10.0.0.1") -> None:
         self.served = served
-        self.connection: Connection = served.clients.opened(self, "10.0.0.1:999")
+        self.connection: Connection = served.clients.opened(self, f"{host}:999")
         self.frames = FrameBuffer(limit=1 << 30)
         self.session = ConnectResponse(0, 0, 0, b"")
         self.last_xid = 0

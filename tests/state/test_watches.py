@@ -1,6 +1,7 @@
 """The watch table of one replica."""
 
 import random
+import tracemalloc
 
 import pytest
 
@@ -33,7 +34,7 @@ def test_one_trigger_tells_each_watcher_once_in_the_order_they_came():
 
 
 def test_the_watches_of_one_watcher_have_a_budget():
-    table = WatchTable(budget_bytes=1000)
+    table = WatchTable(budget_bytes=800)
     for number in range(4):
         table.add("greedy", b"/%d" % number, WatchKind.DATA)
     with pytest.raises(QuotaExceeded):
@@ -45,7 +46,7 @@ def test_the_watches_of_one_watcher_have_a_budget():
     with pytest.raises(QuotaExceeded):
         table.add("greedy", b"/0", WatchKind.DATA)
     table.drop("greedy")
-    table.add("greedy", b"/" + b"x" * 700, WatchKind.DATA)
+    table.add("greedy", b"/" + b"x" * 600, WatchKind.DATA)
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -85,3 +86,55 @@ def test_random_watches_are_heard_as_a_plain_list_of_them_says(seed):
         assert {(watcher, path) for watcher in "xyz" for path in table.paths_of(watcher)} == held
         assert (table.count, table.path_count) == (len(held), len({path for _, path in held}))
         assert table.watcher_count == len({watcher for watcher, _ in held})
+
+
+def test_a_dropped_watcher_hears_nothing_and_its_watches_are_swept_in_slices():
+    table = WatchTable()
+    for number in range(20_000):
+        table.add("gone", b"/%d" % number, WatchKind.RECURSIVE if number % 2 else WatchKind.DATA)
+    table.add("stays", b"/1", WatchKind.DATA)
+    table.drop("gone")
+    assert (table.count, table.watcher_count, table.path_count) == (1, 1, 20_000)
+    assert not table.trigger(CHANGED, b"/2")
+    assert not table.trigger(CHANGED, b"/3/below")
+    assert list(table.by_path()) == [(b"/1", ("stays",))]
+    while table.needs_sweep:
+        before = table.path_count
+        table.sweep()
+        assert before - table.path_count < 2000
+    assert table.path_count == 1
+    assert list(table.trigger(CHANGED, b"/1")) == ["stays"]
+    assert table.spent_bytes == 0
+
+
+def test_new_watches_sweep_as_many_dropped_ones_out():
+    table = WatchTable()
+    for watcher in range(5):
+        for number in range(1000):
+            table.add(watcher, b"/%d/%04d" % (watcher, number), WatchKind.DATA)
+        assert table.path_count == 1000
+        table.drop(watcher)
+
+
+def test_watches_take_about_what_they_count_for_also_when_most_have_gone():
+    table = WatchTable()
+    tracemalloc.start()
+    try:
+        for number in range(30_000):
+            table.add("w", b"/services/instance-%08d" % number, WatchKind.DATA)
+        assert tracemalloc.get_traced_memory()[0] < 1.1 * table.spent_bytes
+        for number in range(29_000):
+            table.trigger(DELETED, b"/services/instance-%08d" % number)
+        assert tracemalloc.get_traced_memory()[0] < table.spent_bytes + (1 << 20)
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("others", [0, 5000], ids=["few lengths", "more lengths than levels"])
+def test_below_a_deep_path_recursive_watches_of_ancestors_alone_are_heard(others):
+    table, deep = WatchTable(), b"/n" * 3000
+    for length in range(1, others):
+        table.add("other", b"/" + b"o" * length, WatchKind.RECURSIVE)
+    for watcher, path in (("root", b"/"), ("middle", deep[:3000]), ("no ancestor", deep[:3001])):
+        table.add(watcher, path, WatchKind.RECURSIVE)
+    assert list(table.trigger(CREATED, deep)) == ["middle", "root"]

@@ -1,0 +1,159 @@
+"""All connections of a replica have one budget, and long requests have room in turns."""
+
+from struct import pack
+
+import pytest
+
+from coord import jute
+from coord.replica.long_requests import ARRIVAL_MS, BACKLOG_BYTES, ROOM_BYTES, STEP_BYTES, STEP_MS
+from coord.state.watches import BUDGET_BYTES
+from coord.wire import requests as r
+from coord.wire.opcodes import OpCode
+from tests.replica.served import Served, ServedClient
+
+MIB = 1 << 20
+
+
+def watch(client: ServedClient, kibibytes: int) -> None:
+    for number in range(kibibytes // 10):
+        client.exists(f"/{number:010240}", watch=True)
+
+
+def test_over_the_budget_who_takes_most_is_closed_and_not_who_asks(served, client, other):
+    served.clients.memory.bytes_max = MIB
+    watch(other, 900)
+    assert not other.is_cut
+    client.exists("/mine", watch=True)
+    watch(client, 200)
+    assert (other.is_cut, client.is_cut) == (True, False)
+    assert {error for _xid, error, _body in client.replies()} == {-101}
+    assert "and it takes most" in served.warnings[0]
+    served.attached().create("/mine")
+    served.commit()
+    assert client.xids() == [-1]
+
+
+def test_a_host_with_many_small_connections_takes_more_than_a_large_one_elsewhere(served):
+    served.clients.memory.bytes_max = MIB
+    large = ServedClient(served, "10.0.0.2")
+    large.attach()
+    watch(large, 300)
+    for _ in range(40):
+        watch(served.attached(), 50)
+    assert not large.is_cut
+    assert served.watches.spent_bytes < MIB
+
+
+def test_unread_replies_count(served, client):
+    client.create("/large", bytes(MIB // 2))
+    served.commit()
+    served.clients.memory.bytes_max = 4 * MIB
+    readers = [served.attached() for _ in range(20)]
+    for reader in readers:
+        reader.get("/large")
+    assert sum(reader.connection.outbox_bytes for reader in readers) <= 4 * MIB
+    assert not client.is_cut
+
+
+def test_the_watches_of_a_closed_connection_go_while_others_are_served(served, client):
+    for number in range(10_000):
+        served.watches.add(client.connection, b"/%d" % number, 1)
+    served.clients.closed(client.connection)
+    turns = 0
+    while served.clients.back_pressure.can_go_on:
+        served.clients.back_pressure.go_on()
+        turns += 1
+    assert turns > 3
+    assert served.watches.path_count == 0
+
+
+@pytest.mark.parametrize("count", [5, 2000], ids=["at once", "in slices"])
+def test_who_cannot_set_its_watches_again_is_closed_for_clients_ignore_that_error(
+    served, client, count
+):
+    served.watches.add(client.connection, bytes(BUDGET_BYTES - 500), 1)
+    paths = tuple(f"/{number}" for number in range(count))
+    client.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, (), paths, ()), xid=-8)
+    assert client.replies() == [(-8, -125, b"")]
+    assert client.is_cut
+
+
+def test_many_four_letter_words_are_answered_over_several_rounds(served):
+    askers = [served.client() for _ in range(100)]
+    for asker in askers:
+        served.clients.received(asker.connection, b"ruok")
+    served.clients.answer_commands(lambda _word: b"imok")
+    assert 0 < sum(asker.is_cut for asker in askers) <= 20
+    assert served.clients.back_pressure.can_go_on
+
+
+# ------------------------------------------------------------------------------- long requests
+
+_BODY = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", bytes(MIB - 99), -1))
+LONG = pack(">i", len(_BODY)) + _BODY
+FITTING = ROOM_BYTES // len(LONG)
+
+
+def begun(served: Served, count: int) -> list[ServedClient]:
+    """Clients that have each sent the first 100 bytes of a long request."""
+    clients = [served.attached() for _ in range(count)]
+    for client in clients:
+        served.clients.received(client.connection, LONG[:100])
+    return clients
+
+
+def pass_time(served: Served, duration_ms: int) -> None:
+    served.pass_time(duration_ms, is_led=True)
+    served.clients.back_pressure.go_on()
+
+
+def test_more_long_requests_than_there_is_room_for_all_get_their_turn(served):
+    clients = waiting = begun(served, 3 * FITTING)
+    while waiting:
+        read = [client for client in waiting if not client.connection.paused]
+        assert len(read) == FITTING
+        for client in read:
+            served.clients.received(client.connection, LONG[100:])
+        served.commit()
+        pass_time(served, 100)
+        waiting = [client for client in waiting if client not in read]
+    assert {client.replies()[0][1] for client in clients} == {0}
+    assert served.clients.long_requests.free_bytes == ROOM_BYTES
+
+
+def test_a_crowd_that_finishes_nothing_delays_no_short_request_and_a_long_one_little(served):
+    crowd = begun(served, 300)
+    short, [long] = served.attached(), begun(served, 1)
+    short.exists("/")
+    assert short.xids() == [1]
+    pass_time(served, STEP_MS + 1)
+    assert not long.connection.paused
+    assert sum(client.is_cut for client in crowd) == FITTING
+    assert "does not finish a long request" in served.warnings[0]
+
+
+def test_a_slow_client_keeps_its_room_while_nobody_waits_or_for_some_seconds(served):
+    slow = begun(served, FITTING)
+    pass_time(served, 2 * STEP_MS)
+    [late] = begun(served, 1)
+    for _ in range(ARRIVAL_MS // STEP_MS - 1):
+        assert not any(client.is_cut for client in slow)
+        for client in slow:
+            served.clients.received(client.connection, bytes(STEP_BYTES))
+        pass_time(served, STEP_MS)
+    assert sum(client.is_cut for client in slow) == 1
+    served.clients.received(late.connection, LONG[100:])  # it has waited beyond its timeout
+    served.commit()
+    assert late.replies()[0][1] == 0
+
+
+def test_long_writes_wait_in_the_network_while_very_many_are_not_applied(served):
+    clients = [served.attached() for _ in range(BACKLOG_BYTES // MIB + 10)]
+    for client in clients:
+        served.clients.received(client.connection, LONG[:100])
+        if not client.connection.paused:
+            served.clients.received(client.connection, LONG[100:])
+    assert served.clients.origin.pending_bytes < BACKLOG_BYTES + MIB
+    served.commit()
+    pass_time(served, 100)
+    assert not any(client.connection.paused for client in clients)
