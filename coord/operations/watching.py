@@ -59,7 +59,7 @@ class _Length:
 
 
 @attrs.frozen
-class _Watched:
+class _ListedPath:
     path: jute.Name
 
 
@@ -119,7 +119,7 @@ def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, b
             if length.count < 0:
                 raise MarshallingError("null list of paths")
             for _ in range(length.count):
-                watched, at = jute.decode(_Watched, frame, at)
+                watched, at = jute.decode(_ListedPath, frame, at)
                 yield each, watched.path.encode()
     except jute.DecodeError as error:
         raise MarshallingError(str(error)) from error

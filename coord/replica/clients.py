@@ -640,5 +640,4 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 
 def _close_without_watches(connection: Connection) -> None:
     """Clients ignore the error of a setWatches, and would wait for events that never come."""
-    connection.fault = "it sets more watches again than one connection may have"
-    connection.finish()
+    connection.finish_for("it sets more watches again than one connection may have")

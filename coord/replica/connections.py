@@ -146,7 +146,7 @@ class Connection(Outbox):
         self.paused = False
         """Whether reading from it is stopped."""
         self.long_bytes = 0
-        """The length of the request for which it has room in `long_requests`, which writes this."""
+        """The length of the request for which it has room in `long_requests`."""
         self.stops = 0
         """For how many reasons it is not read from, beside its own budget."""
         self.unread_bytes = 0
@@ -292,6 +292,10 @@ class Connection(Outbox):
         """Do not read from it for now."""
         self.paused = True
         self.unread_bytes = 0
+
+    def have_room(self, size: int) -> None:
+        """It may go on with a long request of this length; 0: it has room no longer."""
+        self.long_bytes = size
 
     def stop(self) -> None:
         """Do not read from it until `lift_stop`; `back_pressure` has to look at it."""

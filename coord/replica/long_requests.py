@@ -78,7 +78,7 @@ class LongRequests:
         """Take back the room of a connection, or its place among those that wait."""
         if self._arriving.pop(connection, None) is not None:
             self.free_bytes += connection.long_bytes
-            connection.long_bytes = 0
+            connection.have_room(0)
         elif connection in self._waiting:
             del self._waiting[connection]
             connection.lift_stop()
@@ -114,5 +114,5 @@ class LongRequests:
             self.closed(connection)
             self._is_newest_next = not self._is_newest_next
             self._arriving[connection] = _Arrival(now_ms, connection.protocol.unfinished_bytes)
-            connection.long_bytes = size
+            connection.have_room(size)
             self.free_bytes -= size

@@ -100,7 +100,7 @@ class Outbox:
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
         self.unsent_parts = 0
-        """In how many objects the driver holds what it could not send; it writes this itself."""
+        """In how many objects the driver holds what it could not send."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
         """More than the constant while a long reply is in it, which alone may be longer."""
         self.held: deque[SlicedReply | bytes] = deque()
@@ -206,6 +206,11 @@ class Outbox:
         self.outbox_bytes = unsent_bytes
         if not unsent_bytes:
             self.outbox_bytes_max = OUTBOX_BYTES_MAX
+            self.unsent_parts = 0
+
+    def left_in(self, parts: int) -> None:
+        """The driver holds what it could not send in so many objects."""
+        self.unsent_parts = parts
 
     def stuck_for(self, passed_ms: int) -> int:
         """So much time has passed: return for how long it has taken nothing of what waits."""
@@ -222,6 +227,11 @@ class Outbox:
         if not self.dirty:
             self.dirty = True
             self.transport.wake()
+
+    def finish_for(self, fault: str) -> None:
+        """The same for a reason that the operator is told."""
+        self.fault = fault
+        self.finish()
 
     def abort(self) -> None:
         """Close without sending what is left."""

@@ -6,6 +6,7 @@ far as there is something here that they can mean.
 
 import json
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any, Final
 
 import attrs
@@ -26,6 +27,9 @@ PLACES: Final = (
     ("/health", "Health"),
 )
 """What `/` leads to."""
+INDENTED_MAX: Final = 64 << 10
+PATHS_BYTES_MAX: Final = 1 << 20
+"""A command that lists paths is cut off after so much of them, or after SLICE_NAMES."""
 _FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
 
 
@@ -75,7 +79,11 @@ def page(path: str, status: Status) -> Page:
 
 
 def _json(content: dict[str, Any]) -> bytes:
-    return json.dumps(content, indent=2).encode() + b"\n"
+    """Indent what people may read: with an indent, `json` takes ten times as long."""
+    text = json.dumps(content)
+    if len(text) <= INDENTED_MAX:
+        text = json.dumps(content, indent=2)
+    return text.encode() + b"\n"
 
 
 def _command(word: str, status: Status) -> dict[str, Any]:
@@ -104,9 +112,10 @@ def _snake_case(name: str) -> str:
 
 
 def _connections(status: Status) -> dict[str, Any]:
+    connections = list(status.connections)
     return {
-        "connections": [_connection(item) for item in status.connections if not item.is_secure],
-        "secure_connections": [_connection(item) for item in status.connections if item.is_secure],
+        "connections": [_connection(item) for item in connections if not item.is_secure],
+        "secure_connections": [_connection(item) for item in connections if item.is_secure],
     }
 
 
@@ -134,14 +143,18 @@ def _dump(status: Status) -> dict[str, Any]:
 def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:
     """Return sessions with a path each, as many as hold nobody up; whether there may be more."""
     pairs: list[tuple[int, str]] = []
-    left = SLICE_NAMES
-    for session, paths in listing:
-        pairs += [(session, path.decode(errors="replace")) for path in paths[:left]]
-        left -= 1 + len(paths)
-        if left < 0:
-            break
-    listing.close()
-    return pairs, left < 0
+    left, left_bytes = SLICE_NAMES, PATHS_BYTES_MAX
+    with closing(listing):
+        for session, paths in listing:
+            for path in paths:
+                if left <= 0 or left_bytes <= 0:
+                    return pairs, True
+                pairs.append((session, path.decode(errors="replace")))
+                left, left_bytes = left - 1, left_bytes - len(path)
+            left -= 1
+            if left < 0:
+                return pairs, True
+    return pairs, False
 
 
 def _watches(status: Status) -> dict[str, Any]:

@@ -8,12 +8,12 @@ one that is neither. So the texts that only coord has are told by a word of thei
 same lines as `mntr`, with every text in full.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from typing import Final
-from zlib import crc32
 
 from coord.consensus.configuration import MemberRole, shown_number
-from coord.operations.slices import SLICE_NAMES, Slices
+from coord.operations.slices import Slices
 from coord.replica.measurements import Durations
 from coord.status.status import ConnectionStatus, Listing, Status
 
@@ -21,6 +21,12 @@ VERSION: Final = "3.9.3-coord-0.1.0"
 """The protocol level in front: kazoo and others read major.minor.patch from it."""
 BUILT_ON: Final = "2026-11-21 00:00 UTC"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
+LISTED_BYTES_MAX: Final = 256 << 20
+"""A list waits in memory until it is taken: seven million paths of usual length."""
+CUT_OFF: Final = b"the list is cut off here, after %d MiB\n" % (LISTED_BYTES_MAX >> 20)
+PORTION_BYTES: Final = 64 << 10
+"""So much of a list is made in one slice, and each line counts for LINE_BYTES more."""
+LINE_BYTES: Final = 32
 
 
 def answer(word: str, status: Status) -> bytes | Slices:
@@ -134,80 +140,62 @@ def _hash(status: Status) -> str:
 
 def _wchc(status: Status) -> Slices:
     """Who watches what, by session."""
-    lines: list[bytes] = []
-    last = -1
-    for portion in _portions(status.watched()):
-        for session, paths in portion:
-            if session != last:
-                last = session
-                lines.append(b"0x%x\n" % session)
-            lines.append(b"".join([b"\t%b\n" % path for path in paths]))
-        yield
-    return [*lines, b"\n"]
+    return [*(yield from _joined(_by_session(status.watched(), b"0x%x\n", set()))), b"\n"]
 
 
 def _wchp(status: Status) -> Slices:
-    """The same by path.
-
-    The paths are spread over many small dictionaries: a large one stands still whenever it grows.
-    """
-    parts: list[dict[bytes, bytearray]] = [{} for _ in range(1 + status.watches // SLICE_NAMES)]
-    for portion in _portions(status.watched()):
-        for session, paths in portion:
-            line = b"\t0x%x\n" % session
-            for path in paths:
-                part = parts[crc32(path) % len(parts)]
-                if path in part:
-                    part[path] += line
-                else:
-                    part[path] = bytearray(b"%b\n%b" % (path, line))
-        yield
-    lines: list[bytes] = []
-    while parts:
-        lines.append(b"".join(parts.pop().values()))
-        yield
-    return [*lines, b"\n"]
-
-
-def _portions(listing: Listing) -> Iterator[list[tuple[int, Sequence[bytes]]]]:
-    """Join what is listed to portions that each fill a slice."""
-    portion: list[tuple[int, Sequence[bytes]]] = []
-    size = 0
-    for session, paths in listing:
-        portion.append((session, paths))
-        size += 1 + len(paths)
-        if size >= SLICE_NAMES:
-            yield portion
-            portion, size = [], 0
-    yield portion
+    """The same by path."""
+    lines = (
+        b"%b\n%b" % (path, b"".join([b"\t0x%x\n" % session for session in sessions]))
+        for path, sessions in status.watching()
+    )
+    return [*(yield from _joined(lines)), b"\n"]
 
 
 def _dump(status: Status) -> Slices:
     """All sessions and ephemeral nodes."""
-    known = status.sessions()
-    owners: list[bytes] = []
-    owning = last = looked_at = 0
-    for session, paths in status.ephemerals():
-        if paths:
-            if session != last:
-                owning, last = owning + 1, session
-                owners.append(b"0x%x:\n" % session)
-            owners.append(b"".join([b"\t%b\n" % path for path in paths]))
-        looked_at += 1 + len(paths)
-        if looked_at >= SLICE_NAMES:
-            looked_at = 0
+    known = yield from _joined(b"\t0x%x\t%dms\n" % each for each in status.sessions())
+    known_count = sum(part.count(b"\t0x") for part in known)
+    owning: set[int] = set()
+    owners = yield from _joined(_by_session(status.ephemerals(), b"0x%x:\n", owning))
+    attached = yield from _joined(
+        f"\t0x{each.session_id:x}\t{each.address}\n".encode() for each in status.connections
+    )
+    return [
+        b"SessionTracker dump:\nSessions (%d):\n" % known_count,
+        *known,
+        b"ephemeral nodes dump:\nSessions with Ephemerals (%d):\n" % len(owning),
+        *owners,
+        b"Connections dump:\nConnections (%d):\n" % len(status.connections),
+        *attached,
+    ]
+
+
+def _by_session(listing: Listing, heading: bytes, named: set[int]) -> Iterator[bytes]:
+    """Go through the lines of sessions with paths; `named` gathers those sessions."""
+    with closing(listing):
+        for session, paths in listing:
+            if paths and session not in named:
+                named.add(session)
+                yield heading % session
+            yield b"".join([b"\t%b\n" % path for path in paths])
+
+
+def _joined(lines: Iterable[bytes]) -> Slices:
+    """Gather a list of any length, slice by slice, up to LISTED_BYTES_MAX."""
+    parts: list[bytes] = []
+    portion: list[bytes] = []
+    size = end = 0
+    for line in lines:
+        portion.append(line)
+        size += len(line)
+        if size - end + len(portion) * LINE_BYTES >= PORTION_BYTES:
+            parts.append(b"".join(portion))
+            portion, end = [], size
+            if size > LISTED_BYTES_MAX:
+                return [*parts, CUT_OFF]
             yield
-    sessions = "".join(f"\t0x{session:x}\t{timeout}ms\n" for session, timeout in known)
-    attached = "".join(
-        f"\t0x{connection.session_id:x}\t{connection.address}\n"
-        for connection in status.connections
-    )
-    head = (
-        f"SessionTracker dump:\nSessions ({len(known)}):\n{sessions}"
-        f"ephemeral nodes dump:\nSessions with Ephemerals ({owning}):\n"
-    )
-    tail = f"Connections dump:\nConnections ({len(status.connections)}):\n{attached}"
-    return [head.encode(), *owners, tail.encode()]
+    return [*parts, b"".join(portion)]
 
 
 Value = str | int | float
@@ -237,7 +225,7 @@ def figures(status: Status) -> list[tuple[str, Value]]:
         ("ephemerals_count", status.ephemeral_count),
         ("approximate_data_size", status.data_bytes),
         ("global_sessions", status.session_count),
-        ("local_sessions", sum(each.is_local for each in status.connections)),
+        ("local_sessions", status.connections.local_count),
         ("open_file_descriptor_count", process.open_files),
         ("max_file_descriptor_count", process.files_max),
         ("log_syncs", status.measurements.log_syncs.count),

@@ -1,6 +1,6 @@
 """What a replica says of itself at one moment: the record that every page and word is made of."""
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 
 import attrs
@@ -10,6 +10,7 @@ from coord.consensus.node import Node
 from coord.operations.machine import StateMachine
 from coord.operations.slices import SLICE_NAMES
 from coord.quorums.tolerance import spare
+from coord.replica.connections import Connection
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.measurements import Durations, Measurements, RequestCounts
 from coord.replica.replica import Replica
@@ -43,6 +44,29 @@ class ConnectionStatus:
     """Negotiated session timeout."""
     last_opcode: int
     """Op code of the newest request."""
+
+
+@attrs.frozen
+class ConnectionStatuses:
+    """The client connections of a replica; each is described only when somebody asks for it."""
+
+    _connections: tuple[Connection, ...]
+
+    def __len__(self) -> int:
+        return len(self._connections)
+
+    def __iter__(self) -> Iterator[ConnectionStatus]:
+        return map(_described, self._connections)
+
+    @property
+    def local_count(self) -> int:
+        """How many have a session that this replica knows alone."""
+        return sum(each.is_local for each in self._connections)
+
+    @property
+    def syncing_count(self) -> int:
+        """How many wait for the leader's answer to a sync."""
+        return sum(each.sync is not None for each in self._connections)
 
 
 @attrs.frozen
@@ -152,14 +176,14 @@ class Status:
     """What it knows of the room on the disks."""
     warnings: tuple[str, ...]
     """What an operator should look at."""
-    connections: tuple[ConnectionStatus, ...]
+    connections: ConnectionStatuses
     """All client connections here."""
     throttle: Throttle
     """Knows how many clients asked for a session."""
     session_count: int
     """Sessions of the whole ensemble."""
-    sessions: Callable[[], tuple[tuple[int, int], ...]]
-    """Gives session id and timeout in ms of each; takes as long as there are many."""
+    sessions: Callable[[], Iterator[tuple[int, int]]]
+    """Goes through session id and timeout in ms of each."""
     ephemeral_count: int
     """Ephemeral znodes."""
     ephemerals: Callable[[], Listing]
@@ -172,14 +196,14 @@ class Status:
     """All watches."""
     watched: Callable[[], Listing]
     """Goes through session ids and the paths that they watch; one with many comes several times."""
+    watching: Callable[[], Iterator[tuple[bytes, list[int]]]]
+    """Goes through the watched paths, each with the ids of the sessions that watch it."""
     node_count: int
     """Znodes, /zookeeper included; the root counts twice, as in ZooKeeper."""
     data_bytes: int
     """Approximate size of all data and paths."""
     outstanding: int
     """Writes of this replica's clients that wait for a commit."""
-    pending_syncs: int
-    """Their syncs that wait for the leader; one client has one at a time."""
     total: RequestCounts
     """Requests and replies since the start."""
     writes: Durations
@@ -206,6 +230,11 @@ class Status:
     """Whether files of the data folder were deleted, moved or replaced since the start."""
     followed_until_s: int = 0
     """Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here."""
+
+    @property
+    def pending_syncs(self) -> int:
+        """Syncs of this replica's clients that wait for the leader; each has one at a time."""
+        return self.connections.syncing_count
 
     @property
     def ensemble(self) -> int:
@@ -262,7 +291,7 @@ def status_of(
         votes=_votes(replica),
         disk_reserve=clients.disk_reserve,
         warnings=warnings + _findings(replica),
-        connections=_connections(replica),
+        connections=ConnectionStatuses(tuple(clients.connections)),
         throttle=clients.admission.throttle,
         session_count=machine.session_count,
         sessions=partial(_sessions, machine),
@@ -272,10 +301,10 @@ def status_of(
         watched_paths=clients.watches.path_count,
         watches=clients.watches.count,
         watched=partial(_watched, replica),
+        watching=partial(_watching, replica),
         node_count=machine.node_count + 1,
         data_bytes=machine.data_bytes,
         outstanding=len(clients.origin.pending),
-        pending_syncs=sum(each.sync is not None for each in clients.connections),
         total=request_counts(clients),
         writes=clients.latency.durations(),
         recent=_recent_requests(replica),
@@ -294,34 +323,40 @@ def _recent_requests(replica: Replica) -> RequestCounts:
     return RequestCounts(total.received - before.received, total.sent - before.sent)
 
 
-def _connections(replica: Replica) -> tuple[ConnectionStatus, ...]:
-    return tuple(
-        ConnectionStatus(
-            address=connection.address,
-            is_secure=connection.transport.is_secure,
-            queued=len(connection.queue),
-            received=connection.received_count,
-            sent=connection.sent_count,
-            session_id=connection.session_id,
-            is_local=connection.is_local,
-            timeout_ms=connection.timeout_ms,
-            last_opcode=connection.last_operation,
-        )
-        for connection in replica.clients.connections
+def _described(connection: Connection) -> ConnectionStatus:
+    return ConnectionStatus(
+        address=connection.address,
+        is_secure=connection.transport.is_secure,
+        queued=len(connection.queue),
+        received=connection.received_count,
+        sent=connection.sent_count,
+        session_id=connection.session_id,
+        is_local=connection.is_local,
+        timeout_ms=connection.timeout_ms,
+        last_opcode=connection.last_operation,
     )
 
 
-def _sessions(machine: StateMachine) -> tuple[tuple[int, int], ...]:
-    known = ((session, machine.session(session)) for session in machine.sessions())
-    return tuple((session, item.timeout_ms) for session, item in known if item is not None)
+def _sessions(machine: StateMachine) -> Iterator[tuple[int, int]]:
+    """A session that has ended by its turn is left out."""
+    for session in tuple(machine.sessions()):
+        if (known := machine.session(session)) is not None:
+            yield session, known.timeout_ms
 
 
 def _watched(replica: Replica) -> Listing:
     """A connection that has gone by its turn watches nothing."""
+    watches = replica.clients.watches
     for connection in tuple(replica.clients.connections):
-        paths = replica.clients.watches.paths_of(connection)
-        for start in range(0, len(paths), SLICE_NAMES):
-            yield connection.session_id, paths[start : start + SLICE_NAMES]
+        paths = watches.paths_of(connection)
+        count = max(1, SLICE_NAMES // (1 + watches.bytes_of(connection) // (len(paths) * 400 + 1)))
+        for start in range(0, len(paths), count):  # fewer where they are long
+            yield connection.session_id, paths[start : start + count]
+
+
+def _watching(replica: Replica) -> Iterator[tuple[bytes, list[int]]]:
+    for path, watchers in replica.clients.watches.by_path():
+        yield path, [each.session_id for each in watchers if isinstance(each, Connection)]
 
 
 def _undecided(node: Node) -> Undecided:

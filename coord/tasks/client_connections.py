@@ -124,7 +124,7 @@ class ClientSocket:
         if connection.parking and connection.outbox_bytes <= OUTBOX_PAUSE_BYTES:
             self._clients.back_pressure.is_urgent = True
         if empty:
-            self._counted_bytes = connection.unsent_parts = 0
+            self._counted_bytes = 0
             if connection.close_when_sent and not connection.held:
                 self.close()
                 return
@@ -142,7 +142,7 @@ class ClientSocket:
     def _count_unsent(self) -> None:
         """Tell the replica's budget of what has come to lie here."""
         connection, before = self.connection, self._counted_bytes
-        connection.unsent_parts = self._send_buffer.part_count
+        connection.left_in(self._send_buffer.part_count)
         self._counted_bytes = connection.outbox_bytes + connection.unsent_parts * OBJECT_BYTES
         self._clients.memory.grown(max(0, self._counted_bytes - before))
 

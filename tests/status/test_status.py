@@ -163,8 +163,22 @@ def test_very_many_watches_are_listed_in_slices_while_they_change():
         change = partial(second.exists, f"/{word}", watch=True)
         told[word] = listed(ensemble[1], word, status, change)
     assert "0x1\n\t/00000\n\t/00001\n" in told["wchc"]
-    assert re.search(r"/00001\n(\t0x[12]\n){2}/", told["wchp"])
+    assert re.search(r"/00001\n(\t0x[12]\n){2}[/\n]", told["wchp"])
     assert json.loads(page("/commands/wchp", status).body)["is_cut_off"]
+
+
+def test_lists_of_long_paths_are_cut_off_by_their_bytes_and_say_so():
+    ensemble = ServedEnsemble.led(1)
+    paths = [b"/%d%b" % (number, b"x" * 1_000_000) for number in range(60)]
+    for _ in range(5):
+        watcher = ensemble.client(1).connection
+        for path in paths:
+            ensemble[1].clients.watches.add(watcher, path, 1)
+    status = status_of(ensemble[1].replica)
+    assert listed(ensemble[1], "wchc", status).endswith("is cut off here, after 256 MiB\n\n")
+    body = page("/commands/wchc", status).body
+    assert len(body) < 3 << 20
+    assert json.loads(body)["is_cut_off"]
 
 
 def test_a_reset_is_for_people_and_monitoring_counts_on():

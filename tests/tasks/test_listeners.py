@@ -17,7 +17,9 @@ from coord.credentials import contexts
 from coord.replica.clients import Clients
 from coord.replica.connections import Connection
 from coord.replica.links import Link, Links
+from coord.replica.long_requests import LongRequests
 from coord.replica.messages import VERSION, Hello, decode, encode
+from coord.replica.origin import Origin
 from coord.storage.errors import DamagedTree
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.listeners import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS, Listeners
@@ -306,6 +308,7 @@ class Faulty:
 
     error: Exception
     refused: list[str] = attrs.Factory(list)
+    long_requests: LongRequests = attrs.Factory(lambda: LongRequests(Origin(1, 1), print))
 
     def opened(self, transport, address, shown):
         return Connection(transport, address, shown, 0)
