@@ -201,7 +201,11 @@ class Site:
             clients = by_names, by_one_name, by_service
             self._write(shell, clients, 120)
             sessions = [zk.session.id for zk in clients]
-            yield partial(self._write, shell, clients, WITHIN_S)
+            try:
+                yield partial(self._write, shell, clients, WITHIN_S)
+            except BaseException:
+                shell.kill()  # it would wait for its write for ever
+                raise
             assert sessions == [zk.session.id for zk in clients]
 
     def _write(self, shell, clients, seconds):
