@@ -90,12 +90,12 @@ class LoadSession:
             data += piece
         return data[4:]
 
-    def call(self, code: int, body: bytes) -> None:
+    def call(self, code: int, body: bytes, *, xid: int = 1) -> None:
         """One request and its reply."""
-        self.socket.sendall(struct.pack(">iii", 8 + len(body), 1, code) + body)
-        xid, _zxid, error = struct.unpack_from(">iqi", self.receive_frame())
-        if (xid, error) != (1, 0):
-            raise WrongReply(f"xid {xid}, error {error} instead of xid 1, error 0")
+        self.socket.sendall(struct.pack(">iii", 8 + len(body), xid, code) + body)
+        answered, _zxid, error = struct.unpack_from(">iqi", self.receive_frame())
+        if (answered, error) != (xid, 0):
+            raise WrongReply(f"xid {answered}, error {error} instead of xid {xid}, error 0")
 
 
 def close(connections: Sequence[LoadSession]) -> None:

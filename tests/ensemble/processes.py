@@ -166,8 +166,8 @@ class ServerProcess:
         return self._process.wait(PATIENCE_S)
 
     def cpu_seconds(self) -> float:
-        fields = self._stat()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        """Of all its threads, by the clock that clock_getcpuclockid names: it counts in ns."""
+        return time.clock_gettime(~self.pid << 3 | 2)
 
     def _stat(self) -> list[str]:
         return Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
