@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from itertools import cycle
+from typing import Any
 
 from benchmarks.ensemble import TICK_MS, connect
 from benchmarks.load import LoadSession, close
@@ -54,7 +55,7 @@ def measure(
 def main(arguments: Sequence[str]) -> None:
     """Run the benchmark."""
     given = options(__doc__, arguments, clients=100, seconds=60.0, settle=20.0, servers=list(KINDS))
-    more = {"coord": {}, "zookeeper": {"jvm": JVM_BENCHMARK}}
+    more: dict[str, dict[str, Any]] = {"coord": {}, "zookeeper": {"jvm": JVM_BENCHMARK}}
     with ExitStack() as stack:
         ensembles = [
             stack.enter_context(ensemble_of(kind, tick_ms=TICK_MS, **more[kind]))

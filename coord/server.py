@@ -54,6 +54,7 @@ from coord.storage.storage import Storage, way_out
 from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
+from coord.tasks.chores import Chores
 from coord.tasks.faults import Complaints
 from coord.tasks.hand_over import HandOver
 from coord.tasks.listeners import Listeners
@@ -80,6 +81,8 @@ AUDIT_LOG.setLevel(logging.INFO)  # whatever --log-level says
 E = TypeVar("E", bound=Exception)
 STARTS_SINCE = 1 << 16
 """More than may have followed the start that shows first: a log is applied from its beginning."""
+GARBAGE_OBJECTS = 50_000
+"""New objects before the collector looks at the young ones: little here is cyclic."""
 RELOADS_MAX = 3
 """Without an end of the process: one that needs more has a fault that no other state mends."""
 
@@ -201,16 +204,11 @@ class Server:
                 listeners.begin(nursery)
                 nursery.start_soon(self._end_on_signal, signals)
                 self._disk_space.look()
-                nursery.start_soon(self._disk_space.keep_looking)
-                nursery.start_soon(MemoryTrimmer().keep_looking)
                 nursery.start_soon(self._begin_to_write_ahead)
-                nursery.start_soon(self.backups.keep_looking)
-                nursery.start_soon(self._lost_disks().keep_looking)
-                nursery.start_soon(self._reporter.keep_looking)
                 nursery.start_soon(self._reporter.keep_looking_at_certificates)
                 for task in admin:
                     nursery.start_soon(task)
-                await self.loop.run(self._say_started)
+                await self.loop.run(self._started, self._chores())
                 nursery.cancel_scope.cancel()
         except* (DamagedTree, StateDiffersError, OvertakenError) as group:
             self._prepare_anew(_first(group))
@@ -237,8 +235,14 @@ class Server:
         for writer in self._writers:
             writer.run(lambda: None)
 
-    def _lost_disks(self) -> LostDisks:
-        return LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone)
+    def _chores(self) -> Chores:
+        return Chores(
+            self._disk_space.look,
+            MemoryTrimmer().look,
+            self.backups.look,
+            LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone).look,
+            self._reporter.report,
+        )
 
     def _prepare_anew(self, fault: Exception) -> None:
         """Note durably what the next start needs: a crash from now on does not undo it."""
@@ -253,8 +257,14 @@ class Server:
         """End in order; a leader hands over first, unless a second signal comes."""
         self._reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
         await HandOver(self.replica, self.loop.hurry, self.tell).run(signals)
-        self.loop.stopping = True
-        self.loop.wake()
+        self.loop.stop()
+
+    def _started(self) -> None:
+        self._say_started()
+        # What lives now lives to the end: the collector need not look at it again and again.
+        gc.collect()
+        gc.freeze()
+        gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
 
     def _say_started(self) -> None:
         config = self.config

@@ -50,6 +50,7 @@ from coord.consensus.messages import (
 )
 from coord.consensus.replication import Progress, Replication
 from coord.consensus.role import Change, Flow, Lead, NodeState, PeerStatus, Role, RoleName, Stand
+from coord.consensus.settings import IDLE_HEARTBEATS
 
 
 class ReadIndex:
@@ -134,20 +135,21 @@ class LeaderRole(Role):
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._round = 0
+        # When it sent the last heartbeat that was due, and until when they may have been rare.
+        self._beat_ms = self._idle_ms = node.now_ms
         self._barriers = ReadIndex()
         self._shown = 0
         """So far our disk has the log, as others were told."""
         self.awaited = 0
         """Up to here, followers tell each other what they have stored (F8 of `follower`)."""
         self._renewal: PreVoteRound | None = None
-        self._lenient_ms = node.now_ms
         self._heir = 0
         """Who alone is to lead next; 0: anybody."""
         self._called: Disk | None = None
         """Who was told to stand last."""
         self._in_vain: set[Disk] = set()
         """Who was told to, and does not lead."""
-        self._resign_ms = self._catch_up_ms = node.now_ms
+        self._lenient_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When our disk had stored something last, or all that others have.
         self._disk_ms = node.now_ms
         for peer, promise in lead.promises.items():
@@ -450,6 +452,19 @@ class LeaderRole(Role):
         is_won = self._renewal is not None and self._renewal.is_won
         return Stand() if is_won else None  # at once where nobody else votes
 
+    def pace(self, interval_ms: int) -> None:
+        """Send the next heartbeat so long after the last one."""
+        self.deadline_ms = self._beat_ms + interval_ms
+        if interval_ms > self._node.settings.heartbeat_ms:
+            self._idle_ms = self._node.now_ms + self._node.settings.election_ms
+
+    @property
+    def lately_ms(self) -> int:
+        """A member that keeps up has answered a heartbeat that was sent after this time."""
+        node = self._node
+        heartbeats = 2 + (IDLE_HEARTBEATS if node.now_ms < self._idle_ms else 1)
+        return node.now_ms - heartbeats * node.settings.heartbeat_ms
+
     def forgive_pause(self) -> None:
         """Read the inbox before judging who is in contact."""
         self._disk_ms = self._node.now_ms
@@ -514,7 +529,8 @@ class LeaderRole(Role):
 
     def _beat(self) -> None:
         """Send the heartbeat that is due. Those that confirm reads do not put off the next tick."""
-        self.deadline_ms = self._node.now_ms + self._node.settings.heartbeat_ms
+        self._beat_ms = self._node.now_ms
+        self.pace(self._node.settings.heartbeat_ms)
         self._heartbeat()
 
     def _heartbeat(self) -> None:

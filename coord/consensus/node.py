@@ -303,6 +303,13 @@ class Node:
         return self._role.is_established and not self.is_resigning and not votes_fast
 
     @property
+    def is_idle(self) -> bool:
+        """Everything that this replica has stored or voted for is committed and handed out."""
+        journal = self._journal
+        is_done = self._applied_index == journal.last.index and not journal.votes
+        return is_done and self._role.is_established and not self.is_resigning
+
+    @property
     def is_resigning(self) -> bool:
         """A hand-over was asked for and has neither succeeded nor been given up."""
         return isinstance(self._role, LeaderRole) and self._role.is_resigning
@@ -334,6 +341,14 @@ class Node:
             self._role.forgive_pause()
         self._repair.tick()
         self._change(self._role.tick())
+
+    def pace(self, interval_ms: int) -> None:
+        """Send the next heartbeat so long after the last one, if this replica leads.
+
+        The interval is `heartbeat_ms` unless this is called, and at most IDLE_HEARTBEATS of them.
+        """
+        if isinstance(self._role, LeaderRole):
+            self._role.pace(interval_ms)
 
     def receive(self, sender: int, message: Message) -> None:
         """Handle a message from a peer."""

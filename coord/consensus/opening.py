@@ -125,7 +125,7 @@ class WindowKeeper:
         """Whether a fast quorum answers, and has stored so much."""
         membership = self._node.membership
         fast = membership.system.replicates_fast
-        since_ms = self._node.now_ms - 3 * self._node.settings.heartbeat_ms
+        since_ms = self._role.lately_ms
         near = {self._node.disk}
         near.update(
             (peer.peer, peer.disk_id)

@@ -1,11 +1,16 @@
 """What a node is started with: its settings, and what its disk held."""
 
+from typing import Final
+
 import attrs
 from attrs.validators import and_, ge, gt, le
 
 from coord.consensus.configuration import Configuration, EnsembleMember
 from coord.consensus.epochs import REPLICA_MAX
 from coord.consensus.log import NOTHING_STORED, HardState
+
+IDLE_HEARTBEATS: Final = 3
+"""The leader of an idle ensemble may let so many intervals pass between two heartbeats."""
 
 
 @attrs.frozen(kw_only=True)

@@ -113,6 +113,8 @@ class Clients(Audience):
         self.barriers = ReadBarriers(origin.start)
         self.late_pings = LatePings(lease, self.barriers)
         self.now_ms = self._next_look_ms = 0
+        self.asked_ms = 0
+        """When a client last sent something else than a ping."""
         self._clock = clock
         self.connections: set[Connection] = set()
         self.attached: dict[int, Connection] = {}
@@ -263,6 +265,8 @@ class Clients(Audience):
             connection.park(frame)
             return
         connection.begin(opcode)
+        if opcode != PING:
+            self.asked_ms = self.now_ms
         if opcode in WRITES:
             self._write(connection, xid, opcode, frame)
         elif opcode == PING:

@@ -94,6 +94,8 @@ class Report:
     """Digest of its state right after that entry, as a signed number."""
     is_short: jute.Bool
     """The sender's disk is nearly full."""
+    idle_ms: jute.TrailingLong = 0
+    """The sender is idle, and can go so long without a heartbeat; 0: it is not."""
 
 
 @record

@@ -28,6 +28,8 @@ from coord.replica.changes import LEAST_LEVEL, Changes, found_out, levels_of, ra
 from coord.replica.clients import Clients
 from coord.replica.divergence import Reload
 from coord.replica.driver import Driver, Inbox, RecoveredState, ReplicaSettings
+from coord.replica.idle import Idleness
+from coord.replica.leases import NEVER
 from coord.replica.links import DurableSends, Link, Links, RemovedError
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
@@ -78,6 +80,8 @@ class Replica:
         """`draw(low, high)` returns a random number of that range, both ends included."""
         self.settings = settings
         self.now_ms = 0
+        self.paused_ms = 0
+        """How long it has stood still in all, counting only pauses as long as an election."""
         self.tick_every_ms = max(TICK_MS_MIN, settings.node.heartbeat_ms // 4)
         """So often it looks at what only time changes; a driver may well call `round` as often."""
         self.applied = recovered.applied
@@ -88,6 +92,7 @@ class Replica:
         self.node = node = _node_of(settings.node, recovered, draw, driver.now_ms())
         self.links = Links(node, driver.complain)
         self._silence = SilenceWatch(node, self.links, settings.node.election_ms)
+        self.idleness = Idleness(settings.node, node, self.clients, self.links)
         self.transfers = Transfers(node, self.links, trees, driver.complain)
         self.sessions = SessionTracker(node, self.clients, settings.tick_ms // 2, driver.wall_ms)
         self.reload = Reload(node, self.links, self.transfers)
@@ -103,7 +108,7 @@ class Replica:
             self.reload.begin()
         self._persists: tuple[Persist, ...] = ()
         """What the driver is to make durable after this round."""
-        self._next_tick_ms = 0
+        self._ticked_ms = NEVER
         self._durable_sends = DurableSends(self.links)
         self._leader = 0
         """Who leads, once that is established; else 0."""
@@ -193,6 +198,8 @@ class Replica:
 
         Who has only to keep in touch sleeps longer: most replicas do little else all day.
         """
+        if self.idleness.is_idle:
+            return min(self.node.deadline_ms, self._ticked_ms + self._idle_tick_ms)
         soon_ms, clients = self.now_ms + self.tick_every_ms, self.clients
         is_calm = self.node.is_calm and clients.lease.holds(self.now_ms)
         waits = (
@@ -204,21 +211,31 @@ class Replica:
         report_ms = self._reported_ms + self.settings.node.heartbeat_ms + self.tick_every_ms // 2
         return max(soon_ms, min(self.node.deadline_ms, report_ms))
 
+    @property
+    def _idle_tick_ms(self) -> int:
+        """An idle replica ticks after so long without a heartbeat: that is late then."""
+        return self.idleness.interval_ms + self.tick_every_ms
+
     def round(self, now_ms: int, inbox: Inbox = ()) -> tuple[Persist, ...]:
         """Handle what has come by this time of the monotonic clock, and do all that follows.
 
         Returns what is to be made durable, in order; `stored` tells the next round that it is.
         """
         if now_ms != self.now_ms:
+            if self.now_ms and now_ms - self.now_ms >= self.settings.node.election_ms:
+                self.paused_ms += now_ms - self.now_ms
             self.now_ms = now_ms
             self.clients.now_ms = now_ms
             self.node.tick(now_ms)
         for handle, arguments in inbox:
             handle(*arguments)
-        if now_ms >= self._next_tick_ms:
-            self._next_tick_ms = now_ms + self.tick_every_ms
+        awaits_heartbeat = self.idleness.is_idle and not self.idleness.had_heartbeat
+        every_ms = self._idle_tick_ms if awaits_heartbeat else self.tick_every_ms
+        if now_ms - self._ticked_ms >= every_ms:
+            self._ticked_ms = now_ms
             self._tick()
         self._advance()
+        self.idleness.look(now_ms)
         if self.clients.commands:
             self.clients.answer_commands(self._driver.answer_command)
         persists, self._persists = self._persists, ()
@@ -235,6 +252,7 @@ class Replica:
             self.node.disconnected(link.peer)
             self.transfers.peer_lost(link.peer)
         self.sessions.link_renewed(link.peer)
+        self.idleness.link_changed(link.peer)
         counts = link.level >= COUNTING_LEVEL
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
@@ -246,6 +264,7 @@ class Replica:
     def unlinked(self, link: Link) -> None:
         """A link's socket is gone."""
         if self.links.lost(link):
+            self.idleness.link_changed(link.peer)
             self.node.disconnected(link.peer)
             self.transfers.peer_lost(link.peer)
 
@@ -441,9 +460,12 @@ class Replica:
         leader = self._leader
         if not leader:
             return
-        self._tell(leader, self.sessions.take_report())
+        idle_ms = self.idleness.reporting(leads=leader == self.id)
+        self._tell(leader, self.sessions.take_report(idle_ms))
 
     def _reported(self, peer: int, message: Report) -> None:
+        if peer != self.id:
+            self.idleness.reported(peer, message.idle_ms)
         echo = self.sessions.reported(peer, message)
         if echo is not None:
             self._tell(peer, echo)
@@ -451,6 +473,7 @@ class Replica:
     def _echoed(self, peer: int, message: Echo) -> None:
         if peer == self._leader and not self.reload.is_needed:
             if peer != self.id:
+                self.idleness.echoed()
                 self.writes.peer_latency.answered(self.now_ms - message.sent_ms)
             self.sessions.echoed(message)
 

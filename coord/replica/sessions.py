@@ -115,8 +115,8 @@ class SessionTracker:
         if self._expiry is not None:
             self._expiry.restarted(peer)
 
-    def take_report(self) -> Report:
-        """The report that is due.
+    def take_report(self, idle_ms: int = 0) -> Report:
+        """The report that is due; `idle_ms` as in it.
 
         It shows the sessions heard since the one before, and again those of reports that were not
         echoed: they may be lost, and then a session would be overdue too early.
@@ -131,6 +131,7 @@ class SessionTracker:
             index=self._applied_index,
             digest=_signed(clients.machine.digest),
             is_short=clients.disk_reserve.is_short,
+            idle_ms=idle_ms,
         )
 
     def reported(self, peer: int, report: Report) -> Echo | None:

@@ -119,6 +119,7 @@ class EventLog:
         self._now_ms = self._started_ms = self._well_ms = -1
         """The last look, the first one, and the last one at which writes went on."""
         self._was_well = False
+        self._paused_ms = replica.paused_ms
         self._met: set[int] = set()
         """Replicas that have been connected since the start."""
         self._unheard: dict[int, int] = {}
@@ -138,10 +139,13 @@ class EventLog:
         if self._started_ms < 0:
             self._now_ms = self._started_ms = self._well_ms = now_ms
         before_ms, self._now_ms = self._now_ms, now_ms
-        if self._now_ms - before_ms >= self._patience_ms:
+        if self._well_ms == before_ms:  # an idle replica looks seldom, and at once when that ends
+            self._well_ms = max(before_ms, now_ms - self._patience_ms // 4)
+        if paused_ms := self._replica.paused_ms - self._paused_ms:
             # What came meanwhile may not have been read yet: no conclusions before the next look.
-            self._well_ms += self._now_ms - before_ms
-            return [*self._tell("pause", _pause(self._now_ms - before_ms))]
+            self._paused_ms += paused_ms
+            self._well_ms = min(now_ms, self._well_ms + paused_ms)
+            return [*self._tell("pause", _pause(paused_ms))]
         up, voteless = votes(self._replica)
         lines: list[Line] = []
         for peer in self._replica.node.membership.others:

@@ -141,13 +141,12 @@ class LiveBackups(Backups):
             if not running.is_over:
                 self._checkpointer.need_log(0, 0)
 
-    async def keep_looking(self) -> None:
-        """End what nobody goes on with."""
-        while True:
-            await trio.sleep(LOOK_EVERY_S)
-            running = self._running
-            if running is not None and trio.current_time() - running.asked_s > IDLE_S:
-                self.end()
+    def look(self) -> float:
+        """End what nobody goes on with; a chore."""
+        running = self._running
+        if running is not None and trio.current_time() - running.asked_s > IDLE_S:
+            self.end()
+        return LOOK_EVERY_S
 
     def _begun(self, caller: Caller, least_index: int, *, is_super: bool) -> Backup | None:
         def look(record: bytes) -> None:

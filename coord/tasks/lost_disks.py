@@ -4,8 +4,6 @@ import contextlib
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from coord.replica.replica import Replica
 from coord.status.quorums import votes
 from coord.storage.folder import lost_disks, remember_lost_disks
@@ -27,17 +25,11 @@ class LostDisks:
         self._folder = folder
         self._known = lost_disks(folder)
 
-    async def keep_looking(self) -> None:
-        """Write down what has changed."""
-        while True:
-            self.look()
-            await trio.sleep(LOOK_EVERY_S)
-
-    def look(self) -> None:
-        """Look once. One whose disk is there again has not lost it."""
+    def look(self) -> float:
+        """Write down what has changed; a chore. One whose disk is there again has not lost it."""
         configuration = self._replica.node.configuration
         if configuration is None:
-            return
+            return LOOK_EVERY_S
         up, voteless = votes(self._replica)
         disk_ids = {member.id: member.disk_id for member in configuration.members}
         found = frozenset(
@@ -49,3 +41,4 @@ class LostDisks:
             with contextlib.suppress(OSError):  # a full disk is no reason to end: at the next look
                 remember_lost_disks(self._folder, found)
                 self._known = found
+        return LOOK_EVERY_S

@@ -4,7 +4,6 @@ One Trio task runs it. Everything that it calls is synchronous; nothing else tou
 The log is written here or in threads of its own: see `disk_waits`.
 """
 
-import gc
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -16,6 +15,7 @@ from coord.consensus.effects import Persist
 from coord.replica.replica import Replica
 from coord.storage.log import DurableLog
 from coord.tasks.checkpointer import Checkpointer
+from coord.tasks.chores import Chores
 from coord.tasks.disk_waits import DiskWaits
 from coord.tasks.poller import Poller
 from coord.tasks.writer import Writer
@@ -28,8 +28,6 @@ wake it costs more than a small request in all, and the other tasks here can wai
 answer within it as a rule."""
 GROUP_COMMIT_LINGER_S: Final = 0.001
 """The same while writes wait for others: their patience is counted in milliseconds."""
-GARBAGE_OBJECTS: Final = 50_000
-"""New objects before the collector looks at the young ones: little here is cyclic."""
 CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """The time since boot: others stand still while the machine sleeps, and a lease would outlive the
 sessions that it speaks for."""
@@ -51,15 +49,13 @@ class ReplicaLoop:
         self._log = log
         self._writers = writers
         self._checkpointer = checkpointer
-        self.stopping = False
-        self._scope: trio.CancelScope | None = None
+        self._is_stopping = False
 
         self._last_round_ms = 0
-        self._was_idle = False
-        """Whether nothing was ready in the last round."""
+        self._was_ready = False
+        """Whether a socket was ready in the last round."""
         self._alarm = trio.CancelScope()
-        self._alarm_ms = 0
-        """When the ticking task wakes."""
+        """Ends its sleep."""
 
         self._unwritten: list[Persist] = []
         """What the replica has handed out, and the log has not begun to write."""
@@ -76,60 +72,43 @@ class ReplicaLoop:
         self._wanted_since = 0.0
         """Since when somebody has wanted the loop while threads write; 0: nobody has."""
 
-    async def run(self, started: Callable[[], None]) -> None:
-        """Run until `stopping`; `started` is called once, when the first round is done."""
-        self._last_round_ms = clock_ms()
+    async def run(self, started: Callable[[], None], chores: Chores) -> None:
+        """Run until `stop`; `started` is called once, when the first round is done."""
         self.round(0.0)
         started()
-        # What lives now lives to the end: the collector need not look at it again and again.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
-        async with trio.open_nursery() as nursery:
-            self._scope = nursery.cancel_scope
-            nursery.start_soon(self._keep_ticking)
-            breath_ms = clock_ms()
-            linger_s = LINGER_S
-            while not self.stopping:
-                if self.round(linger_s):
-                    linger_s = 0.0
-                elif self._was_idle and not self._replica.awaits_more_writes:
-                    self.hurry()
-                    await trio.lowlevel.wait_readable(self._poller.fileno())
-                    breath_ms = clock_ms()
-                    continue
-                else:
-                    linger_s = (
-                        GROUP_COMMIT_LINGER_S if self._replica.awaits_more_writes else LINGER_S
-                    )
-                if self._last_round_ms - breath_ms > BUSY_MS:
-                    await trio.lowlevel.checkpoint()
-                    breath_ms = clock_ms()
-            nursery.cancel_scope.cancel()
-
-    async def _keep_ticking(self) -> None:
-        """Make rounds happen when nothing else does."""
-        while True:
-            with self._alarm:
-                self._set_alarm()
-                await trio.sleep_forever()
-            self._alarm = trio.CancelScope()
-            if self._replica.due_ms > self._alarm_ms:
-                continue  # there was one meanwhile
-            # Nobody else is awake to see that what this round began to gather is sent on in time.
-            while self.round(0.0) or self._replica.awaits_more_writes:
+        replica, linger_s, breath_ms = self._replica, 0.0, clock_ms()
+        while not self._is_stopping:
+            has_more = self.round(linger_s)
+            chores.do(self._last_round_ms, is_idle=replica.idleness.is_idle)
+            if has_more:
+                linger_s = 0.0
+            elif replica.awaits_more_writes:
+                linger_s = GROUP_COMMIT_LINGER_S
+            elif (self._was_ready or not linger_s) and replica.idleness.expects_input:
+                linger_s = LINGER_S
+            else:
+                await self._sleep()
+                linger_s, breath_ms = 0.0, clock_ms()
+            if self._last_round_ms - breath_ms > BUSY_MS:
                 await trio.lowlevel.checkpoint()
+                breath_ms = clock_ms()
+
+    async def _sleep(self) -> None:
+        """Let other tasks run until a socket is ready, or the next round is due."""
+        self._alarm = trio.CancelScope()
+        self.hurry()
+        with self._alarm:
+            await trio.lowlevel.wait_readable(self._poller.fileno())
 
     def hurry(self) -> None:
         """Have the next round in time, though it was not due so early at the last look."""
-        if self._replica.due_ms < self._alarm_ms:
-            self._set_alarm()
-
-    def _set_alarm(self) -> None:
-        """Wake the ticking task when the next round is due."""
-        self._alarm_ms = self._replica.due_ms
-        left_ms = max(0, self._alarm_ms - clock_ms())
+        left_ms = max(0, self._replica.due_ms - clock_ms())
         self._alarm.deadline = trio.current_time() + left_ms / 1000
+
+    def stop(self) -> None:
+        """End `run`; from another task of the same thread."""
+        self._is_stopping = True
+        self._alarm.cancel()
 
     def round(self, linger_s: float) -> bool:
         """Handle what is ready, or gets ready within that time, and all that follows.
@@ -138,7 +117,7 @@ class ReplicaLoop:
         """
         ready = self._poller.wait(linger_s)
         self._last_round_ms = now_ms = clock_ms()
-        self._was_idle = not ready
+        self._was_ready = bool(ready)
         if ready and self._under_way and not self._wanted_since:
             self._wanted_since = time.monotonic()
         replica = self._replica
@@ -173,11 +152,6 @@ class ReplicaLoop:
     def is_writing(self) -> bool:
         """Whether the log waits for the disk."""
         return bool(self._under_way)
-
-    def wake(self) -> None:
-        """Make the loop look at `stopping`; from another task of the same thread."""
-        if self._scope is not None:
-            self._scope.cancel()
 
     def _write(self) -> None:
         """Let the log write all that waits for it, here or in a thread."""

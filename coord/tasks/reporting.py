@@ -12,6 +12,7 @@ from coord.consensus.configuration import Configuration
 from coord.drift import drift
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
+from coord.tasks.chores import IDLE_TIMES
 from coord.tasks.faults import OWN_FAULTS, described
 from coord.tasks.service_manager import ServiceManager
 from coord.wire.address import certified_name
@@ -44,8 +45,8 @@ class LastingTrouble:
         self.is_there = False
 
     def look(self, *, is_seen: bool, now: float) -> Iterator[Line]:
-        """Take a look at it; `now` in seconds. While this process stood still, nothing lasted."""
-        self._lasted_s += min(now - self._looked, 2 * LOOK_EVERY_S)
+        """Take a look at it; `now` in seconds that this process has run."""
+        self._lasted_s += now - (self._looked or now)
         self._lasted_s *= is_seen
         self._looked = now
         was_there, self.is_there = self.is_there, self._lasted_s > LASTING_S
@@ -143,7 +144,7 @@ class Reporter:
 
     def _host(self) -> Iterator[Line]:
         """Look at what only the replica itself can notice: others hear it as always."""
-        now, before = time.monotonic(), self._log_syncs
+        now, before = time.monotonic() - self._replica.paused_ms / 1000, self._log_syncs
         self._log_syncs = self._replica.measurements.log_syncs.count
         is_stuck = self._is_writing() and self._log_syncs == before
         yield from self._disk.look(is_seen=is_stuck, now=now)
@@ -157,9 +158,9 @@ class Reporter:
         self._service_manager.ending()
         self._tell(Line(Level.INFO, text))
 
-    async def keep_looking(self) -> None:
-        """Look until the end begins."""
-        while not self._is_over:
+    def report(self) -> float:
+        """Look, and tell the service manager, until the end begins; a chore."""
+        if not self._is_over:
             try:
                 self.look()
             except OWN_FAULTS as error:  # a replica goes on without its story
@@ -169,7 +170,7 @@ class Reporter:
                 status=self._event_log.summary,
                 now=time.monotonic(),
             )
-            await trio.sleep(LOOK_EVERY_S)
+        return min(LOOK_EVERY_S, self._service_manager.beat_s / IDLE_TIMES or LOOK_EVERY_S)
 
     async def keep_looking_at_certificates(self) -> None:
         """Say what is wrong with them, or will be soon; at once when they have changed."""

@@ -14,8 +14,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from coord.replica.disk_reserve import DiskReserve, Space
 from coord.replica.measurements import DiskUse, ProcessStats
 from coord.storage.environment import LOG, volume_bytes
@@ -23,7 +21,7 @@ from coord.storage.environment import LOG, volume_bytes
 DISK_EVERY_S: Final = 0.05
 """Between two looks, where the disk may be full before long."""
 ROOMY_EVERY_S: Final = 1.0
-"""The same where more is free than anybody writes meanwhile: to wake for it costs 0.1 ms."""
+"""The same where more is free than anybody writes meanwhile."""
 ROOMY_BYTES: Final = 8 << 30
 
 
@@ -50,8 +48,8 @@ class DiskSpace:
         self._log_bytes = log_bytes
         self._room = room
 
-    def look(self) -> None:
-        """Look once."""
+    def look(self) -> float:
+        """Look once; a chore."""
         with contextlib.suppress(OSError):  # a disk that cannot be asked says no more than before
             total_bytes, free_bytes = volume_bytes(self._path)
             file_bytes_max, file_bytes_left = self._file_space()
@@ -62,13 +60,8 @@ class DiskSpace:
             with contextlib.suppress(OSError):
                 log_bytes = volume_bytes(self._path / LOG)
                 self._room.looked_at_log(Space(*log_bytes, self._log_bytes(), 0))
-
-    async def keep_looking(self) -> None:
-        """Look until cancelled."""
-        while True:
-            self.look()
-            spaces = [volume.space for volume in self._room.volumes if volume.space is not None]
-            await trio.sleep(min(map(next_look_s, spaces), default=DISK_EVERY_S))
+        spaces = [volume.space for volume in self._room.volumes if volume.space is not None]
+        return min(map(next_look_s, spaces), default=DISK_EVERY_S)
 
 
 def next_look_s(space: Space) -> float:
@@ -127,22 +120,19 @@ class MemoryTrimmer:
         self._least_bytes = measure()
         self._rests_until = 0.0
 
-    def look(self) -> None:
-        """Give back what is free, if it may be much."""
-        taken = self._measure()
+    def look(self) -> float:
+        """Give back what is free, if it may be much; a chore."""
+        try:
+            taken = self._measure()
+        except OSError:  # no descriptor is left to ask with
+            return MEMORY_EVERY_S
         self._least_bytes = min(self._least_bytes, taken)
         begun = self._clock()
         if taken > self._least_bytes + WORTH_BYTES and begun >= self._rests_until:
             self._give_back()
             ended = self._clock()
             self._rests_until = ended + (ended - begun) / SHARE
-
-    async def keep_looking(self) -> None:
-        """Look until cancelled."""
-        while True:
-            await trio.sleep(MEMORY_EVERY_S)
-            with contextlib.suppress(OSError):  # no descriptor is left to ask with
-                self.look()
+        return MEMORY_EVERY_S
 
 
 def take_descriptors() -> None:

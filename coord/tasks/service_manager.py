@@ -25,7 +25,7 @@ class ServiceManager:
             self._socket.settimeout(0)
         is_watched = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         limit_us = environment.get("WATCHDOG_USEC", "")
-        self._beat_s = int(limit_us) / 2_000_000 if is_watched and limit_us.isdecimal() else 0.0
+        self.beat_s = int(limit_us) / 2_000_000 if is_watched and limit_us.isdecimal() else 0.0
         """Between two signs of life; 0: nobody waits for them."""
         self._is_ready = False
         self._status = ""
@@ -37,7 +37,7 @@ class ServiceManager:
             return
         is_ready = self._is_ready or serves
         says_patience = not is_ready and now >= self._patience_at
-        says_beat = self._beat_s > 0 and now >= self._beat_at
+        says_beat = self.beat_s > 0 and now >= self._beat_at
         told = [
             "READY=1" * (is_ready and not self._is_ready),
             f"STATUS={' '.join(status.split())}" * (status != self._status),
@@ -47,7 +47,7 @@ class ServiceManager:
         if any(told) and self._send(told):
             self._is_ready, self._status = is_ready, status
             self._patience_at = now + PATIENCE_S / 3 if says_patience else self._patience_at
-            self._beat_at = now + self._beat_s if says_beat else self._beat_at
+            self._beat_at = now + self.beat_s if says_beat else self._beat_at
 
     def ending(self) -> None:
         """Tell that the replica ends."""

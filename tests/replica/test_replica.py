@@ -78,7 +78,7 @@ def with_trees(monkeypatch):
     stopped, client = ensemble.followers[0], ensemble.client(ensemble.leader)
     for number in range(9):
         client.create(f"/{number}")
-    ensemble.run(500)
+    ensemble.run(550)
     ensemble.stop(stopped)
     return ensemble, stopped
 

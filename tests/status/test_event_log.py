@@ -131,7 +131,8 @@ def test_a_quorum_that_is_lost_names_who_would_mend_it_and_is_told_again_when_it
         (WARNING, "this replica leads no more: too few replicas answer it"),
         (ERROR, missing(quiet[leader].replica)),
     ]
-    quiet.start(second)
+    quiet.until(lambda: quiet.node(leader).deadline_ms - quiet[leader].replica.now_ms < 40)
+    quiet.start(second)  # the next heartbeat comes before it stands
     quiet.run(1000)
     assert quiet.news(leader) == [
         (INFO, f"replica {second} is connected"),

@@ -113,14 +113,14 @@ async def test_it_holds_all_that_was_applied_when_it_was_asked_for(replica, auto
 
 @pytest.mark.parametrize("goes_on", [True, False])
 async def test_the_next_client_has_its_turn_when_one_is_done_or_does_not_go_on(
-    replica, autojump_clock, nursery, goes_on
+    replica, autojump_clock, goes_on
 ):
-    nursery.start_soon(replica.server.machine._view.backups.keep_looking)
     ask(replica, 0)
     replica.connection(2)
     replica.flush()
     assert ask(replica, 0, client=2) is None
     taken(replica) if goes_on else await trio.sleep(IDLE_S + 2)
+    replica.server.machine._view.backups.look()
     assert taken(replica, client=2)
     with pytest.raises(BadArguments):
         ask(replica, 1, client=1)

@@ -3,9 +3,8 @@
 from types import SimpleNamespace
 from typing import Any
 
-import trio
-
 from coord.replica.measurements import Measurements
+from coord.tasks.chores import Chores
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
 from tests.storage.samples import persist
 
@@ -18,6 +17,7 @@ class GatheringReplica:
     applied = None
     can_go_on = False
     configuration = b""
+    idleness = SimpleNamespace(is_idle=False, expects_input=True)
 
     def __init__(self):
         self.measurements = Measurements()
@@ -42,11 +42,16 @@ def loop_of(replica, writers=()):
     return loop(replica, poller, log, writers, checkpointer)
 
 
-async def test_what_gathers_in_a_tick_is_sent_on_before_the_next_one(autojump_clock):
-    """The task that waits for the sockets sleeps: this round took what would have woken it."""
+async def test_what_gathers_in_a_tick_is_sent_on_before_the_next_one():
+    """The loop sleeps only when no write waits for others: no socket would wake it for that."""
     replica = GatheringReplica()
-    with trio.move_on_after(1.5 * TICK_MS / 1000):
-        await loop_of(replica)._keep_ticking()
+    loop = loop_of(replica)
+
+    async def sleep():
+        loop.stop()
+
+    loop._sleep = sleep
+    await loop.run(lambda: None, Chores(lambda: 1.0))
     assert replica.rounds == 4
 
 

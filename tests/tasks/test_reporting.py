@@ -104,14 +104,13 @@ def test_a_disk_that_hangs_and_a_clock_that_is_wrong_are_told_once_they_have_las
         assert (len(found), len(reporter.warnings), reporter.disk_hangs) == (told, left, left == 2)
 
 
-async def test_a_fault_in_the_story_does_not_end_the_replica(autojump_clock):
+def test_a_fault_in_the_story_does_not_end_the_replica():
     _ensemble, reporter, lines = narrated("majority")
     looks, signs = count(), count()
     story = SimpleNamespace(look=lambda: (next(looks), os.environ["GONE"]), summary="")
     reporter._event_log = story
-    reporter._service_manager = SimpleNamespace(look=lambda **_told: next(signs))
-    with trio.move_on_after(10.5 * LOOK_EVERY_S):
-        await reporter.keep_looking()
+    reporter._service_manager = SimpleNamespace(look=lambda **_told: next(signs), beat_s=0)
+    assert [reporter.report() for _ in range(11)] == [LOOK_EVERY_S] * 11
     assert next(looks) == next(signs) == 11
     [line] = lines
     assert line.text.startswith("the log is not complete: a fault of coord itself")

@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import trio
-
 from coord.replica.disk_reserve import MIB, DiskReserve, Space
 from coord.storage.storage import Storage
 from coord.tasks import resources
@@ -54,17 +52,9 @@ def test_a_log_to_which_a_link_leads_takes_as_much_as_before(tmp_path):
     assert disk_use(log.parent) == before
 
 
-async def test_the_looks_come_at_a_bounded_rate(tmp_path, autojump_clock):
-    looks = []
-
-    def tree_bytes() -> tuple[int, int]:
-        looks.append(trio.current_time())
-        return 0, 0
-
-    space = DiskSpace(tmp_path, tree_bytes, lambda: (TIB, 1 << 30), lambda: 0, DiskReserve())
-    with trio.move_on_after(resources.DISK_EVERY_S * 10.5):
-        await space.keep_looking()
-    assert len(looks) == 11
+def test_a_disk_with_little_room_is_looked_at_more_often(tmp_path):
+    space = DiskSpace(tmp_path, lambda: (0, 0), lambda: (TIB, 1 << 30), lambda: 0, DiskReserve())
+    assert space.look() == resources.DISK_EVERY_S
     assert resources.next_look_s(Space(TIB, TIB // 2, 0, 0)) > resources.DISK_EVERY_S
 
 

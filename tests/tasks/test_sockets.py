@@ -8,7 +8,6 @@ from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
-import trio
 
 from coord.names import forget
 from coord.tasks import sockets
@@ -115,8 +114,7 @@ async def test_a_replica_without_a_descriptor_left_reaches_nobody_and_goes_on(po
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, hard))
     try:
         assert await sockets.connect(Address("127.0.0.1", port)) is None
-        with trio.move_on_after(2 * MEMORY_EVERY_S):
-            await trimmer.keep_looking()
+        assert trimmer.look() == MEMORY_EVERY_S
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     assert soft - 64 <= client_descriptors() < soft

@@ -1,0 +1,37 @@
+"""What a replica looks at again and again: its disk, its memory, what to write to its log.
+
+Chores have no timers: waking a process costs more than any of them. The loop does those that are
+due after a round that happens anyway.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+Chore = Callable[[], float]
+"""Does its work, and returns after how many seconds to do it again."""
+
+IDLE_TIMES: Final = 8
+"""An idle replica waits so many times as long: little changes there."""
+IDLE_MS_MAX: Final = 2000
+"""But it stretches no wait beyond this."""
+
+
+class Chores:
+    """The chores of one replica."""
+
+    def __init__(self, *chores: Chore) -> None:
+        self._chores = chores
+        self._due_ms = [0] * len(chores)
+        self._idle_due_ms = [0] * len(chores)
+        self._next_ms = self._next_idle_ms = 0
+
+    def do(self, now_ms: int, *, is_idle: bool) -> None:
+        """Do those that are due."""
+        if now_ms < (self._next_idle_ms if is_idle else self._next_ms):
+            return
+        for place, due_ms in enumerate(self._idle_due_ms if is_idle else self._due_ms):
+            if now_ms >= due_ms:
+                wait_ms = round(self._chores[place]() * 1000)
+                idle_ms = max(wait_ms, min(IDLE_TIMES * wait_ms, IDLE_MS_MAX))
+                self._due_ms[place], self._idle_due_ms[place] = now_ms + wait_ms, now_ms + idle_ms
+        self._next_ms, self._next_idle_ms = min(self._due_ms), min(self._idle_due_ms)

@@ -1,0 +1,91 @@
+"""An idle ensemble has a third of the heartbeats, and is as ready as a busy one."""
+
+import attrs
+import pytest
+
+from coord.replica.idle import Idleness
+from coord.wire.opcodes import OpCode
+from tests.replica.ensemble import ServedEnsemble
+
+PING_XID = -2
+
+
+def idle(*arguments, **plan):
+    """An ensemble that has been idle for a while, and a client of one of its followers."""
+    ensemble = ServedEnsemble.led(*arguments or (3,), **plan)
+    client = ensemble.client(ensemble.followers[0])
+    ensemble.run(2000)
+    return ensemble, client
+
+
+def heartbeats_in(ensemble, duration_ms, each_100_ms=lambda: None):
+    role = ensemble.node(ensemble.leader)._role
+    before = role._round
+    for _ in range(duration_ms // 100):
+        each_100_ms()
+        ensemble.run(100)
+        assert all(ensemble[number].replica.serves for number in ensemble.living)
+    return role._round - before
+
+
+def test_pings_are_answered_and_leave_the_ensemble_idle():
+    ensemble, client = idle()
+    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 10
+    assert client.xids() == [PING_XID] * 30
+
+
+def test_an_idle_replica_is_due_only_when_a_heartbeat_is():
+    ensemble, _client = idle()
+    for number in ensemble.living:
+        replica = ensemble[number].replica
+        ensemble.until(lambda replica=replica: replica._ticked_ms == replica.now_ms)
+        assert 300 <= replica.due_ms - replica.now_ms <= 325
+
+
+@pytest.mark.parametrize("request_of", [lambda c: c.exists("/"), lambda c: c.create("/a")])
+def test_any_other_request_brings_all_heartbeats_back(request_of):
+    ensemble, client = idle()
+    assert heartbeats_in(ensemble, 3000, lambda: request_of(client)) >= 26
+
+
+def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
+    ensemble, _client = idle()
+    replica = ensemble[ensemble.followers[0]].replica
+    settings = attrs.evolve(replica.settings.node, election_ms=450)
+    replica.idleness = Idleness(settings, replica.node, replica.clients, replica.links)
+    ensemble.run(2000)
+    assert 18 <= heartbeats_in(ensemble, 3000) <= 21
+
+
+def test_a_replica_of_an_older_release_gets_every_heartbeat():
+    ensemble, _client = idle()
+    ensemble[ensemble.followers[0]].replica.idleness.reporting = lambda **_leads: 0
+    ensemble.run(500)
+    assert heartbeats_in(ensemble, 3000) >= 26
+
+
+def test_a_leader_that_falls_silent_is_replaced_as_soon_as_a_busy_one():
+    ensemble, _client = idle()
+    silent, begun_ms = ensemble.leader, ensemble.now_ms
+    ensemble.pause(silent)
+    ensemble.until(lambda: any(ensemble.node(n).epoch & 0xFF00 != silent << 8 for n in (1, 2, 3)))
+    assert ensemble.now_ms - begun_ms <= 1550
+
+
+def test_a_silent_session_expires_within_two_idle_heartbeats_of_its_timeout():
+    ensemble = ServedEnsemble.led(3)
+    client = ensemble.client(ensemble.followers[0])
+    ensemble.run(2000)
+    client.send(OpCode.PING, xid=PING_XID)
+    heard_ms, timeout_ms = ensemble.now_ms, client.connection.timeout_ms
+    ensemble.until(lambda: client.is_cut, 60_000)
+    assert 0 <= ensemble.now_ms - heard_ms - timeout_ms <= 2 * 325 + 100
+
+
+def test_a_window_stays_open_while_the_ensemble_is_idle():
+    ensemble, client = idle(5, "simple L=3 R=3 F=4")
+    window = ensemble.node(ensemble.leader).window
+    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 10
+    client.create("/a")
+    ensemble.run(500)
+    assert {ensemble.node(number).window for number in ensemble.living} == {window} != {0}
