@@ -11,8 +11,8 @@ import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from functools import partial
-from importlib import resources
+from functools import cache, partial
+from importlib import import_module, resources
 from pathlib import Path
 from shlex import quote
 from types import FunctionType
@@ -48,6 +48,7 @@ from coord.storage.errors import (
     DataFolderError,
     StorageError,
 )
+from coord.storage.file_systems import doubts
 from coord.storage.folder import give_to_owner
 from coord.storage.founding import rescue_last_disk
 from coord.storage.storage import Storage, way_out
@@ -55,10 +56,11 @@ from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chores
-from coord.tasks.faults import Complaints
+from coord.tasks.faults import FAILED_ANSWER, Complaints, Containment
 from coord.tasks.hand_over import HandOver
 from coord.tasks.listeners import Listeners
 from coord.tasks.lost_disks import LostDisks
+from coord.tasks.open_files import OpenFiles
 from coord.tasks.poller import Poller
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
 from coord.tasks.reporting import Reporter
@@ -83,6 +85,8 @@ STARTS_SINCE = 1 << 16
 """More than may have followed the start that shows first: a log is applied from its beginning."""
 GARBAGE_OBJECTS = 50_000
 """New objects before the collector looks at the young ones: little here is cyclic."""
+LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
+"""What is imported only at its first use: by then an upgrade may have replaced its files."""
 RELOADS_MAX = 3
 """Without an end of the process: one that needs more has a fault that no other state mends."""
 
@@ -108,6 +112,7 @@ class Server:
         self._writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
         self._flusher = Writer(self._poller, "tree flusher")
         self.complain = Complaints(self.warn).say
+        self._containment = Containment(self.complain)
         self._checkpointer = Checkpointer(storage, self._flusher, self.complain)
         self.backups = LiveBackups(self._checkpointer)
         try:
@@ -132,6 +137,7 @@ class Server:
             lambda: storage.log.reusable_bytes,
             self.replica.clients.disk_reserve,
         )
+        self._open_files = OpenFiles(storage, self._is_spare, self.tell)
         self.replica.measurements.process = process_usage
         self.replica.measurements.disk_use = partial(disk_use, config.data_dir)
         self._reporter = Reporter(
@@ -177,8 +183,13 @@ class Server:
         allowed = {"tell", "isro", *self.config.four_letter_words}
         if allowed.isdisjoint((word, "*")):
             return refusal(word)
-        reset_for(word, self.replica)
-        return answer(word, self._status())
+        with self._containment:
+            reset_for(word, self.replica)
+            text = answer(word, self._status())
+            if isinstance(text, bytes):
+                return text
+            return self._containment.steps(text, [FAILED_ANSWER])
+        return FAILED_ANSWER
 
     def warn(self, line: str) -> None:
         """One line for the operator."""
@@ -238,11 +249,17 @@ class Server:
     def _chores(self) -> Chores:
         return Chores(
             self._disk_space.look,
+            self._open_files.look,
             MemoryTrimmer().look,
             self.backups.look,
             LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone).look,
             self._reporter.report,
         )
+
+    def _is_spare(self) -> bool:
+        membership = self.replica.node.membership
+        system, others = membership.system, set(membership.other_voters)
+        return system.is_election_quorum(others) and system.is_replication_quorum(others)
 
     def _prepare_anew(self, fault: Exception) -> None:
         """Note durably what the next start needs: a crash from now on does not undo it."""
@@ -261,10 +278,24 @@ class Server:
 
     def _started(self) -> None:
         self._say_started()
+        for line in doubts(self.config.data_dir, os.environ):
+            self.warn(line)
+        self._load_rest()
         # What lives now lives to the end: the collector need not look at it again and again.
         gc.collect()
         gc.freeze()
         gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
+
+    def _load_rest(self) -> None:
+        """Load all that is needed later: during an upgrade the package is gone, or another one."""
+        with suppress(ImportError, OSError):  # then the answer that needs it fails, and says why
+            for name in LATE_IMPORTS:
+                import_module(name)
+            if self.config.admin_address is not None:
+                from coord.console.pages import FILES
+
+                for name, _type in FILES.values():
+                    _console_file(name)
 
     def _say_started(self) -> None:
         config = self.config
@@ -323,7 +354,13 @@ class Server:
                 found = page(request.path, self._status())
             return found
 
-        return [Admin(sockets, answer_get).serve, neighbours.keep_asking]
+        async def keep_asking() -> None:
+            while True:
+                with self._containment:
+                    await neighbours.keep_asking()
+                await trio.sleep(1)
+
+        return [Admin(sockets, answer_get, self.complain).serve, keep_asking]
 
     def _status(self) -> Status:
         status = status_of(
@@ -331,11 +368,12 @@ class Server:
             self.config.shown,
             _environment(),
             self._started_ms,
-            self._reporter.warnings,
+            (*filter(None, [self._open_files.warning]), *self._reporter.warnings),
         )
         return attrs.evolve(
             status,
             disk_hangs=self._reporter.disk_hangs,
+            files_gone=bool(self._open_files.warning),
             followed_until_s=self.backups.followed_until_s,
         )
 
@@ -534,6 +572,7 @@ def _genesis(config: Config) -> Settings:
     ).with_digest_algorithms(config.digest_algorithms)
 
 
+@cache
 def _console_file(name: str) -> bytes:
     return resources.files("coord.console").joinpath(name).read_bytes()
 
