@@ -11,13 +11,16 @@ from coord.replica.clients import Clients
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.memory import OBJECT_BYTES
 from coord.tasks.faults import OWN_FAULTS, described
-from coord.tasks.poller import READ, SEND_BYTES, WRITE, Poller, receive, send_buffer_of
+from coord.tasks.poller import READ, SEND_BYTES, SHORT_BYTES, WRITE, Poller, receive, send_buffer_of
 from coord.tasks.tcp import limit_unsent
 from coord.tasks.tls import Stream, TlsSocket
 from coord.wire.connection import ServerState
 from coord.wire.records import Id
 
 BROKEN: Final = select.EPOLLERR | select.EPOLLHUP
+TERSE_BYTES: Final = 100
+"""A client whose requests are shorter is read for a quarter of its share: a round takes as long as
+it has requests, and so has some 3,000 at most."""
 
 
 class ClientSocket:
@@ -27,6 +30,7 @@ class ClientSocket:
         "_clients",
         "_counted_bytes",
         "_events",
+        "_is_terse",
         "_marked",
         "_poller",
         "_send_buffer",
@@ -48,6 +52,7 @@ class ClientSocket:
         self._socket = sock
         self._send_buffer = send_buffer_of(sock)
         self._marked = False
+        self._is_terse = True
         self._counted_bytes = 0
         self._events = READ
         with contextlib.suppress(OSError):  # a pair of sockets without a network
@@ -75,24 +80,32 @@ class ClientSocket:
     def ready(self, events: int) -> None:
         """The socket can be read or written, or is broken."""
         if events & (READ | BROKEN) and not self.connection.paused:
-            size = self._clients.long_requests.read_size(self.connection, self._poller.share_bytes)
+            share_bytes = self._poller.share_bytes >> (2 if self._is_terse else 0)
+            size = self._clients.long_requests.read_size(self.connection, share_bytes)
             data = receive(self._socket, size)
             if data == b"":
                 self._hear_end()
                 return
             if data:
-                try:
-                    self._clients.received(self.connection, data)
-                except OWN_FAULTS as error:
-                    self._clients.cut_off(self.connection, described(error))
-                if self.connection.outbox_bytes > SEND_BYTES:
-                    self.flush()  # at once: others are ready too, and all that would pile up
-                elif self.connection.paused:
-                    self.wake()
+                self._hear(data)
         elif events & BROKEN:
             self.close()
             return
         if events & WRITE:
+            self.wake()
+
+    def _hear(self, data: bytes) -> None:
+        connection = self.connection
+        before = connection.received_count
+        try:
+            self._clients.received(connection, data)
+        except OWN_FAULTS as error:
+            self._clients.cut_off(connection, described(error))
+        if len(data) > SHORT_BYTES:
+            self._is_terse = (connection.received_count - before) * TERSE_BYTES > len(data)
+        if connection.outbox_bytes > SEND_BYTES:
+            self.flush()  # at once: others are ready too, and all that would pile up
+        elif connection.paused:
             self.wake()
 
     def _hear_end(self) -> None:

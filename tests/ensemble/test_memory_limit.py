@@ -30,7 +30,7 @@ def watch_long_paths(connect):
         probe = connect()
         with contextlib.suppress(ClosedError, ConnectionError):
             for number in range(60):
-                probe.try_exists(f"/{connection}-{number}-{'x' * MEGABYTE}", watch=True)
+                probe.add_watch(f"/{connection}-{number}-{'x' * MEGABYTE}", 0)
 
 
 def leave_replies_unread(connect):
