@@ -61,13 +61,16 @@ class Running(abc.ABC):
         self._child: Child | None = None
         """What runs now."""
         self._status = 0
-        self._hangups: Hangups = click.get_current_context().obj
+        self._has_hung_up: Callable[[], bool] = lambda: True
+        """Takes a SIGHUP, and tells whether it comes from the terminal; `main` knows better."""
 
     def main(self) -> NoReturn:
         """Run it, and end this process with the exit status."""
+        hangups: Hangups = click.get_current_context().obj
+        self._has_hung_up = hangups.take
         if self.command:
             refuse_missing(self.command)
-            self._hangups.keep_nohup()
+            hangups.keep_nohup()
         try:
             sys.exit(trio.run(self.run))
         except KeyboardInterrupt:
@@ -123,7 +126,7 @@ class Running(abc.ABC):
         with trio.open_signal_receiver(*taken_signals()) as arriving:
             task_status.started()
             async for number in arriving:
-                if number == signal.SIGHUP and not self._hangups.take():
+                if number == signal.SIGHUP and not self._has_hung_up():
                     self._pass_on_reload()
                 elif self._take(number):
                     everything.cancel()
