@@ -92,6 +92,8 @@ class Node:
         self._keeper: WindowKeeper | None = None
         self._outbox = self._state.outbox
         self._applied_index = recovered.applied_index
+        self.may_apply = True
+        """False while the driver has not applied all that it was handed: it gets no more."""
         self._install: InstalledSnapshot | None = None
         wait_ms = (
             0 if self._votes_alone else draw(settings.heartbeat_ms // 2, settings.heartbeat_ms)
@@ -556,7 +558,7 @@ class Node:
         self._role.flush()
         journal, outbox = self._journal, self._outbox
         persist = journal.collect()
-        apply = self._take_committed()
+        apply = self._take_committed() if self.may_apply else ()
         if persist is None and not apply and self._install is None and outbox.is_empty:
             return NOTHING
         sends = outbox.sends

@@ -8,7 +8,7 @@ import attrs
 from mypy_extensions import mypyc_attr
 
 from coord.operations.layout import Fields
-from coord.operations.slices import Slices
+from coord.operations.slices import Budget, Slices
 from coord.state.genesis import Settings
 from coord.state.permissions import SUPER, identities_of, permits
 from coord.state.record import OPEN_ACL
@@ -25,7 +25,8 @@ from coord.wire.requests import EntriesReply
 class Audience(ABC):
     """Who hears what an entry does, while it is applied.
 
-    For each operation: first every `changed`, then `ended` or `session_attached`, then `settled`.
+    For each operation: first every `changed`, then `ended`, `swept` or `session_attached`, then
+    `settled`.
     """
 
     @abstractmethod
@@ -39,6 +40,10 @@ class Audience(ABC):
     @abstractmethod
     def ended(self, session_id: int) -> None:
         """Tell that a session is closed or expired."""
+
+    @abstractmethod
+    def swept(self, session_id: int) -> None:
+        """Tell that the last ephemeral node is gone of a session whose end had left some."""
 
     @abstractmethod
     def session_attached(self, session_id: int, attachment: int) -> None:
@@ -133,6 +138,9 @@ class Silence(Audience):
     def ended(self, session_id: int) -> None:
         """Ignore it."""
 
+    def swept(self, session_id: int) -> None:
+        """Ignore it."""
+
     def session_attached(self, session_id: int, attachment: int) -> None:
         """Ignore it."""
 
@@ -150,13 +158,21 @@ Change = tuple[int, bytes, int, bytes]
 class Context:
     """What a write sees and changes; one object serves all, field by field."""
 
-    def __init__(self, tree: DataTree, sessions: SessionTable, settings: Settings) -> None:
+    def __init__(
+        self, tree: DataTree, sessions: SessionTable, settings: Settings, budget: Budget
+    ) -> None:
         self.tree = tree
         """The nodes; its zxid and time are those of this operation."""
         self.sessions = sessions
         """The sessions."""
         self.settings = settings
         """The replicated settings."""
+        self.budget = budget
+        """What an entry may do beside what it names."""
+        self.deleted = self.counted = 0
+        """How much of that this entry has used: for sessions that end, for quotas that begin."""
+        self.has_uncounted = True
+        """False: the table UNCOUNTED is known to be empty."""
         self.audience: Audience = SILENCE
         """Who is told what happened."""
         self.held: list[Change] | None = None

@@ -47,6 +47,8 @@ _FORMS: Final = {
     Encoding.TEXT: _NULLABLE,
     Encoding.BUFFER: _NULLABLE,
 }
+_LAST_ACL: Final = [OPEN_ACL]
+"""The newest that was decoded: most often the next one is the same, and 500 entries take 1 ms."""
 _MULTI_HEADER_BYTES: Final = 9
 """A MultiHeader: op code, whether it is the end, error."""
 
@@ -154,7 +156,7 @@ def _end(form: int, data: bytes, at: int) -> int:
         end = at + form
     elif form == _ACL:
         end = at + len(OPEN_ACL)
-        return end if data[at:end] == OPEN_ACL else end_of_acl(data, at)
+        return end if data[at:end] == OPEN_ACL else _end_of_acl(data, at)
     else:
         end = at + 4
         if end <= len(data):
@@ -166,6 +168,12 @@ def _end(form: int, data: bytes, at: int) -> int:
     if end > len(data):
         raise MarshallingError(f"a field of {end - at} bytes where {len(data) - at} are left")
     return end
+
+
+def _end_of_acl(data: bytes, at: int) -> int:
+    if not data.startswith(_LAST_ACL[0], at):
+        _LAST_ACL[0] = data[at : end_of_acl(data, at)]
+    return at + len(_LAST_ACL[0])
 
 
 def decoded(record: type[Record], frame: bytes) -> Record:

@@ -23,9 +23,10 @@ from coord.consensus.configuration import Configuration
 from coord.operations import batch, quotas
 from coord.operations.context import Audience, Backups, Caller, Context, Login, ReadView
 from coord.operations.ensemble import configuration_text
-from coord.operations.layout import BODY_AT
+from coord.operations.layout import BODY_AT, PairLayout
+from coord.operations.nodes import UNSETTLED
 from coord.operations.queries import foresee
-from coord.operations.slices import SLICE_NAMES, Slices
+from coord.operations.slices import BUDGET, SLICE_NAMES, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, reaping
 from coord.state.genesis import FOURTH_RULES, THIRD_RULES, Settings
@@ -37,14 +38,16 @@ from coord.state.watches import WatchTable
 from coord.wire.errors import SessionExpired, SessionMoved, Unimplemented, ZooKeeperError
 from coord.wire.numbers import EventType, OpCode
 from coord.wire.records import Id
+from coord.wire.requests import DeleteRequest
 
 _ORIGIN: Final = Struct(">IQ")
 """start, n"""
 _PLACE: Final = int(OpCode.PLACE)
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
-_CREATES: Final = frozenset({int(OpCode.CREATE), int(OpCode.CREATE2)})
-"""What need not see the record of a parent as the creates before it left it."""
+_TARGET: Final = PairLayout(DeleteRequest)
+"""A setACL begins so, too: with a path and a number."""
 # The tables again: compiled code finds what is final in its own module without a search.
+_UNSETTLED: Final = UNSETTLED
 _ANSWERS: Final = ANSWERS
 _APPLIES: Final = APPLIES
 _LAYOUTS: Final = LAYOUTS
@@ -57,7 +60,9 @@ class StateMachine:
     A store that comes from a snapshot gets a new machine; the old one goes with its watches.
     """
 
-    def __init__(self, store: Store, watches: WatchTable | None = None) -> None:
+    def __init__(
+        self, store: Store, watches: WatchTable | None = None, budget: Budget = BUDGET
+    ) -> None:
         self.store = store
         self.watches = WatchTable() if watches is None else watches
         self._tree = tree = DataTree(store)
@@ -68,7 +73,7 @@ class StateMachine:
         settings = genesis.settings_of(tree)
         quotas.begin(tree, settings.format_level)
         self._view = ReadView(store, tree, self._sessions, self.watches, settings)
-        self._context = Context(tree, self._sessions, settings)
+        self._context = Context(tree, self._sessions, settings, budget)
 
     def offer_backups(self, backups: Backups) -> None:
         """Let clients take backups from now on."""
@@ -108,7 +113,8 @@ class StateMachine:
         before = self._view.settings.format_level
         self._view.settings = self._context.settings = genesis.settings_of(tree)
         if before < THIRD_RULES:
-            quotas.count_all(tree, self._view.settings.format_level)
+            self._context.counted = 0
+            quotas.count_all(self._context)
         text = configuration_text(configuration, tree.zxid, settings)
         genesis.put_configuration(tree, text)
         tree.save()
@@ -116,9 +122,14 @@ class StateMachine:
             changed = EventType.NODE_DATA_CHANGED
             audience.changed(changed, genesis.CONFIG_PATH, tree.zxid, READ_ACL)
 
-    def apply(self, payload: bytes, audience: Audience) -> None:
-        """Apply an operations entry, telling the audience what each operation did."""
+    def apply(self, payload: bytes, audience: Audience, *, goes_on: bool = False) -> None:
+        """Apply an operations entry, telling the audience what each operation did.
+
+        `goes_on`: it is a later piece of an entry that was cut up, and shares its budget.
+        """
         tree, context = self._tree, self._context
+        if not goes_on:
+            context.deleted = context.counted = 0
         time_ms = batch.time_of(payload)
         if time_ms > tree.time_ms or context.settings.format_level >= 2:
             tree.time_ms = time_ms
@@ -142,7 +153,7 @@ class StateMachine:
         attachments, audience = self._sessions.attachments, context.audience
         replica, start, n = bundle.replica, bundle.start, bundle.first
         end = bundle.at
-        known, is_create = -1, False  # the last op code: most often they are all of a kind
+        known, may_wait = -1, False  # the last op code: most often they are all of a kind
         while end < bundle.end:
             session, attachment, identities, opcode, at, end = batch.operation_at(payload, end)
             if n < first:
@@ -153,8 +164,8 @@ class StateMachine:
             context.identities = identities
             if opcode != known:
                 apply, needs, layout = _APPLIES[opcode]
-                known, is_create = opcode, opcode in _CREATES
-            if not is_create and (tree.new_children or tree.usage):
+                known, may_wait = opcode, opcode in _UNSETTLED
+            if not may_wait and (tree.unsettled or tree.usage):
                 tree.settle()
             try:
                 if attachments.get(session) != attachment and opcode not in _NEED_NO_SESSION:
@@ -200,6 +211,11 @@ class StateMachine:
         """
         self._tree.settle()
         return foresee(self._view, frame, written)
+
+    def size_of_target(self, frame: bytes) -> int:
+        """Return how long the record is of the node that a delete or a setACL names; 0: none."""
+        record = self._tree.node(_TARGET.pair(frame, BODY_AT)[0])
+        return 0 if record is None else len(record)
 
     # What the replica asks.
 
@@ -261,6 +277,18 @@ class StateMachine:
     def expirable(self) -> KeysView[int]:
         """Ids of all sessions that can expire: also of those that are barred until then."""
         return self._sessions.attachments.keys()
+
+    @property
+    def ending(self) -> dict[int, bytes]:
+        """By id, the sessions that are over and still have ephemeral nodes, for SWEEP."""
+        return self._sessions.ending
+
+    def counting(self) -> quotas.Counting | None:
+        """Return what counts for the quotas that wait for it, for COUNTED; None: none does."""
+        context = self._context
+        if context.has_uncounted:
+            context.has_uncounted = next(self.store.rows(Table.UNCOUNTED), None) is not None
+        return quotas.counting(context) if context.has_uncounted else None
 
     def session(self, session_id: int) -> SessionRecord | None:
         """Return a session's attachment and timeout, or None when it is over or never was."""

@@ -11,7 +11,9 @@ from typing import Final
 
 from coord.operations.context import Answer, Apply, Caller, Change, Context, ReadView
 from coord.operations.layout import BODY_AT, Fields, MultiLayout, RequestLayout
+from coord.operations.nodes import UNSETTLED
 from coord.operations.slices import SLICE_NAMES
+from coord.state.genesis import EIGHTH_RULES
 from coord.wire.errors import MarshallingError, RuntimeInconsistency, ZooKeeperError
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetDataRequest
@@ -24,6 +26,10 @@ Clients refuse replies of more than 1 MiB, unless they are told otherwise.
 LOOKED_AT_MAX: Final = SLICE_NAMES
 """And so it does after so many parts and names of children, for all of them show one moment, so
 that nobody else is served meanwhile."""
+
+CHANGED_BYTES_MAX: Final = 256 << 20
+"""A multi fails at the next part once it has replaced or deleted so much: all of that is kept in
+memory until its end. Since format level 8."""
 
 _HEADER: Final = Struct(">iBi")
 _HEADER_SIZE: Final = _HEADER.size
@@ -41,20 +47,24 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
     def multi(context: Context, _needs: int, fields: Fields) -> bytes:
         """Do all or nothing; a failure is in the results, the reply itself is no error."""
         savepoint = context.tree.begin()
+        undo_log, is_bounded = savepoint[1], context.settings.format_level >= EIGHTH_RULES
         held: list[Change] = []
         context.held = held
         results = []
         try:
             for opcode, part in fields:
                 apply, needs = parts[opcode]
-                result = apply(context, needs, part)
-                context.tree.settle()
-                results.append(headers[opcode] + result)
+                if undo_log.kept_bytes > CHANGED_BYTES_MAX and is_bounded:
+                    raise MarshallingError("a multi of too much")
+                if opcode not in UNSETTLED:
+                    context.tree.settle()
+                results.append(headers[opcode] + apply(context, needs, part))
         except ZooKeeperError as error:
             context.tree.roll_back(savepoint)
             return _failure(len(results), error.code, len(fields))
         finally:
             context.held = None
+        context.tree.settle()
         context.tree.commit(savepoint)
         for change in held:
             context.changed(*change)

@@ -39,9 +39,20 @@ from coord.wire.errors import (
     Unimplemented,
     ZooKeeperError,
 )
-from coord.wire.numbers import CreateFlag, EventType
+from coord.wire.numbers import CreateFlag, EventType, OpCode
 
 TTL_MAX_MS: Final = (1 << 40) - 1
+UNSETTLED: Final = frozenset(
+    int(opcode)
+    for opcode in (
+        OpCode.CREATE,
+        OpCode.CREATE2,
+        OpCode.CREATE_CONTAINER,
+        OpCode.CREATE_TTL,
+        OpCode.DELETE,
+    )
+)
+"""What need not see the record of a parent as the creates and deletes before it left it."""
 
 _CREATED: Final = int(EventType.NODE_CREATED)
 _DELETED: Final = int(EventType.NODE_DELETED)
@@ -168,7 +179,7 @@ def _place(
     if path.startswith(_QUOTA_PATH):
         quotas.created(context, path)
     if tree.quotas:
-        quotas.count(tree, path, 1, len(data) - 4)
+        quotas.count(context, path, 1, len(data) - 4)
     context.changed(_CREATED, path, tree.zxid, acl)
     context.changed(_CHILDREN_CHANGED, parent_path, tree.zxid, parent_acl)
     return path, record
@@ -205,11 +216,11 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
         raise BadArguments
     tree = context.tree
     parent_path = path[:cut] or ROOT
-    parent = tree.node(parent_path)
+    record = tree.child(path)
+    parent = tree.parent(parent_path)
     if parent is None:
         raise NoNode
     context.require(needs, znode.acl_of(parent))
-    record = tree.store.get(path)
     if record is None:
         raise NoNode
     _demand_version(version, znode.version_of(record))
@@ -219,10 +230,11 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
     return b""
 
 
-def remove(context: Context, path: bytes, record: bytes) -> None:
+def remove(context: Context, path: bytes) -> None:
     """Delete a node without children because its time has come; nobody is asked."""
     parent_path = parent_of(path)
-    parent = context.tree.store.get(parent_path)
+    record, parent = context.tree.child(path), context.tree.parent(parent_path)
+    assert record is not None, path
     assert parent is not None, parent_path
     _remove(context, path, record, (parent_path, parent))
 
@@ -243,7 +255,7 @@ def reap(context: Context, _needs: int, fields: Fields) -> bytes:
     # By the newer rules the leader has judged its age, by a clock that nobody sets.
     time_ms = context.tree.time_ms if context.settings.format_level < 2 else None
     if record is not None and is_reapable(record, (mzxid, pzxid), time_ms):
-        remove(context, path, record)
+        remove(context, path)
     return b""
 
 
@@ -268,7 +280,7 @@ def set_data(context: Context, needs: int, fields: Fields) -> bytes:
         raise BadVersion
     stat = tree.set_data(path, record, data)
     if more_bytes:
-        quotas.count(tree, path, 0, more_bytes)
+        quotas.count(context, path, 0, more_bytes)
     context.changed(_DATA_CHANGED, path, tree.zxid, acl)
     return stat
 

@@ -56,7 +56,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     more_bytes = len(data) - 4 - znode.data_length_of(old)
     tree.data_bytes += more_bytes
     if tree.quotas:
-        quotas.count(tree, path, births, more_bytes)
+        quotas.count(context, path, births, more_bytes)
     tree.zxid = max(tree.zxid, fields[5], told[1], told[10])
     context.changed(int(EventType.NODE_DATA_CHANGED), path, tree.zxid, acl)
     return b""

@@ -7,15 +7,16 @@ What a read answers lies in the record as it goes out, so a read is a few cuts. 
 up as it comes: what is no legal path is just not there, but for the empty one, which is the root.
 """
 
+from contextlib import closing
 from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, write_i32_be
 
 from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, PairLayout, RequestLayout
-from coord.operations.slices import SLICE_NAMES, Slices, check_size
+from coord.operations.slices import SLICE_NAMES, SLICE_PATHS, Slices, check_size, tally
 from coord.state import record as znode
-from coord.state.paths import ROOT
+from coord.state.paths import ROOT, child_of
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
 from coord.state.sessions import path_in
 from coord.state.store import Listing
@@ -113,11 +114,16 @@ def get_children2(view: ReadView, caller: Caller, needs: int, frame: bytes) -> b
     return _children(view, caller, path, watch) + stat
 
 
-def get_all_children_number(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
+def get_all_children_number(
+    view: ReadView, caller: Caller, needs: int, frame: bytes
+) -> bytes | Slices:
     """Answer with the number of descendants."""
     path: bytes = _PATH.fields(frame, BODY_AT)[0]
     record = _readable(view, caller, needs, path)
-    return view.tree.descendants(path or ROOT, record).to_bytes(4, "big")
+    count = view.tree.descendants(path or ROOT, record)
+    if count is None:
+        count = _few_descendants(view, path)
+    return _sliced_descendants(view, path) if count is None else count.to_bytes(4, "big")
 
 
 def get_ephemerals(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
@@ -150,6 +156,27 @@ def _sliced_children(
         view.watches.add(caller.watcher, path, _CHILDREN)
     listing = view.store.listing(path or ROOT)
     return (yield from _sliced(listing, stat))
+
+
+def _few_descendants(view: ReadView, path: bytes) -> int | None:
+    """Look at all descendants of a node and return their number; None: they are too many."""
+    paths = [path]
+    for each in paths:
+        record = view.store.get(each)
+        assert record is not None, each
+        if children := znode.children_of(record):
+            if len(paths) + children > SLICE_PATHS:
+                return None
+            paths += [child_of(each, name) for name in view.store.children(each)]
+    return len(paths) - 1
+
+
+def _sliced_descendants(view: ReadView, path: bytes) -> Slices:
+    """Return the number of very many descendants."""
+    with closing(tally(view.store, path)) as slices:
+        while (total := next(slices)) is None:
+            yield
+    return [(total[0] - 1).to_bytes(4, "big")]
 
 
 def _sliced_ephemerals(view: ReadView, caller: Caller, prefix: bytes) -> Slices:

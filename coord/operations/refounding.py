@@ -16,7 +16,8 @@ from coord.consensus.configuration import Configuration
 from coord.operations import quotas
 from coord.operations.context import Context
 from coord.operations.ensemble import configuration_text
-from coord.operations.sessions import end
+from coord.operations.sessions import end, sweep
+from coord.operations.slices import UNBOUNDED
 from coord.state import genesis
 from coord.state.genesis import Settings
 from coord.state.sessions import SessionTable
@@ -31,18 +32,21 @@ def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
     """Make a state that of a new ensemble, of this configuration; return the last zxid."""
     tree = DataTree(store)
     sessions, settings = SessionTable(tree), jute.decode_all(Settings, configuration.settings)
-    context = Context(tree, sessions, settings)
+    context = Context(tree, sessions, settings, UNBOUNDED)
     tree.zxid = (tree.zxid // ZXIDS_APART + 1) * ZXIDS_APART
     tree.time_ms = time_ms
     for session in sorted(sessions):
         tree.zxid += 1
         end(context, session)
+    while sessions.ending:
+        tree.zxid += 1
+        sweep(context, 0, [min(sessions.ending)])
     for key, _value in list(store.rows(Table.ORIGINS)):
         tree.delete_row(Table.ORIGINS, key)
     tree.zxid += 1
     genesis.put_settings(tree, settings)
     text = configuration_text(configuration, tree.zxid, settings)
     genesis.put_configuration(tree, text)
-    quotas.count_all(tree, settings.format_level)
+    quotas.count_all(context)
     tree.save()
     return tree.zxid

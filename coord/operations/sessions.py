@@ -1,4 +1,16 @@
-"""Sessions, and the writes that no client sends: a replica proposes them in its own name."""
+"""Sessions, and the writes that no client sends: a replica proposes them in its own name.
+
+Rules for the end of a session
+
+1. A session ends in one operation: from then on it cannot write, and nobody can resume it.
+2. That operation deletes its ephemeral nodes, if they are at most `Budget.session`.
+3. Of more, it deletes so many. The session stands in the table ENDING, and the leader proposes one
+   SWEEP after the other until all are gone. Each deletes `Budget.entry` of them.
+4. Once an entry has deleted `Budget.entry`, its further operations delete none. A session that ends
+   then has all of rule 2 done by its first SWEEP.
+5. The reply to closeSession waits for the last ephemeral node: see `Audience.swept`.
+6. By the rules before format level 8, the end of a session deletes all.
+"""
 
 import hmac
 from enum import IntEnum
@@ -11,8 +23,9 @@ from coord.jute import Bytes, Int, Long
 from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.operations.nodes import remove
-from coord.state.genesis import FIFTH_RULES
-from coord.state.sessions import BARRED, LOCAL_IDS, password_of
+from coord.operations.slices import work_of
+from coord.state.genesis import EIGHTH_RULES, FIFTH_RULES
+from coord.state.sessions import BARRED, LOCAL_IDS, password_of, path_in
 from coord.wire.errors import SessionExpired
 
 
@@ -23,6 +36,8 @@ class Internal(IntEnum):
     EXPIRE = -101
     REAP = -102
     UPGRADE = -103
+    SWEEP = -104
+    COUNTED = -105
 
 
 @attrs.frozen
@@ -83,11 +98,35 @@ class UpgradeRequest:
     """The session timeout."""
 
 
+@attrs.frozen
+class SweepRequest:
+    """Delete more ephemeral nodes of a session that has ended; of no effect when none is left."""
+
+    session_id: Long
+    """The session."""
+
+
+@attrs.frozen
+class CountedRequest:
+    """Add to a quota what was there before it; of no effect when it has begun anew meanwhile."""
+
+    path: Bytes
+    """The path that it limits."""
+    began_zxid: Long
+    """When it began."""
+    nodes: Long
+    """The znodes that it does not know of."""
+    size: Long
+    """The bytes that it does not know of."""
+
+
 REQUESTS: dict[Internal, type[Any]] = {
     Internal.ATTACH: AttachRequest,
     Internal.EXPIRE: ExpireRequest,
     Internal.REAP: ReapRequest,
     Internal.UPGRADE: UpgradeRequest,
+    Internal.SWEEP: SweepRequest,
+    Internal.COUNTED: CountedRequest,
 }
 """The request of each."""
 
@@ -120,7 +159,7 @@ def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
 def upgrade(context: Context, _needs: int, fields: Fields) -> bytes:
     """Take in a session that one replica knew alone, as attached for the first time."""
     session_id, timeout_ms = fields
-    if session_id in context.sessions.attachments:
+    if session_id in context.sessions.attachments or session_id in context.sessions.ending:
         raise SessionExpired
     context.sessions.adopt(session_id, timeout_ms)
     context.audience.session_attached(session_id, 1)
@@ -142,9 +181,42 @@ def expire(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def end(context: Context, session_id: int) -> None:
-    """Forget a session that lives, and delete its ephemeral nodes."""
-    for path in context.sessions.end(session_id):
+    """Forget a session that lives, and delete its ephemeral nodes, or the first of them."""
+    context.sessions.end(session_id)
+    _sweep(context, session_id)
+    context.audience.ended(session_id)
+
+
+def sweep(context: Context, _needs: int, fields: Fields) -> bytes:
+    """Delete the next ephemeral nodes of a session that has ended."""
+    session_id = fields[0]
+    if session_id in context.sessions.ending and context.deleted < context.budget.entry:
+        _sweep(context, session_id)
+        if session_id not in context.sessions.ending:
+            context.audience.swept(session_id)
+    return b""
+
+
+def _sweep(context: Context, session_id: int) -> None:
+    """Delete as many ephemeral nodes as the rules allow, in the order of their paths."""
+    sessions, budget = context.sessions, context.budget
+    last = sessions.ending.get(session_id, b"")
+    room = budget.entry if last else budget.session
+    if context.deleted >= budget.entry:
+        room = 0
+    is_bounded = context.settings.format_level >= EIGHTH_RULES
+    paths, work, is_all = [], 0, True
+    for key, row in sessions.ephemerals_left(session_id):
+        if is_bounded and work >= room:
+            is_all = False
+            break
+        path = path_in(row)
         record = context.tree.store.get(path)
         assert record is not None, path
-        remove(context, path, record)
-    context.audience.ended(session_id)
+        paths.append(path)
+        last, work = key, work + work_of(len(path) + len(record))
+    context.deleted += work
+    sessions.swept(session_id, None if is_all else last)
+    for path in sorted(paths):
+        remove(context, path)
+    context.tree.settle()

@@ -1,6 +1,6 @@
-"""Answers that are too wide to be built in one go: the loop has others to serve.
+"""What is too large to be done in one go: the loop has others to serve.
 
-Rules
+Writes have a `Budget`. Rules for reads:
 
 1. A read of more than SLICE_NAMES names, or SLICE_PATHS paths, is answered by a generator, which
    stops after each so many, about 5 ms of work, and returns the parts of the reply's body.
@@ -10,8 +10,13 @@ Rules
 """
 
 from collections.abc import Generator
+from contextlib import closing
 from typing import Final
 
+import attrs
+
+from coord.state.record import data_length_of
+from coord.state.store import Store
 from coord.wire.errors import MarshallingError
 
 Slices = Generator[None, None, list[bytes]]
@@ -26,6 +31,51 @@ REPLY_BYTES_MAX: Final = 64 << 20
 ZooKeeper's clients refuse what is longer than 1 MiB, unless they are told otherwise, but that is
 their limit (jute.maxbuffer), which no server knows: ZooKeeper sends what it has, and so does coord.
 """
+
+
+@attrs.frozen
+class Budget:
+    """How many znodes one entry may touch beside those that it names, since format level 8.
+
+    The numbers are among the rules of that level: replicas with different ones come to different
+    states. A large znode counts as several: see `work_of`.
+    """
+
+    session: int = 2_000
+    """So many ephemeral nodes of a session are deleted in one step."""
+    entry: int = 250
+    """An entry that has deleted so many deletes those of no further session."""
+    counted: int = 2_000
+    """So many znodes it looks at for quotas that begin."""
+
+
+BUDGET: Final = Budget()
+UNBOUNDED: Final = Budget(1 << 62, 1 << 62, 1 << 62)
+"""For a state that serves nobody."""
+
+
+def work_of(size: int) -> int:
+    """Return for how many znodes one counts whose path and record have so many bytes."""
+    return 1 + (size >> 14)
+
+
+def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, None]:
+    """Count the znodes and the bytes of data at and below a path, as of the first step.
+
+    Yields None after each slice, then both numbers.
+    """
+    nodes = size = work = 0
+    with closing(store.subtree(path)) as records:
+        for record in records:
+            work += 1
+            if record is not None:
+                nodes += 1
+                size += data_length_of(record)
+                work += work_of(len(path) + len(record))
+            if work >= 4 * SLICE_PATHS:
+                work = 0
+                yield None
+    yield nodes, size
 
 
 def check_size(size: int) -> None:

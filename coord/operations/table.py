@@ -9,7 +9,17 @@ from typing import Any, Final
 
 import attrs
 
-from coord.operations import acls, ensemble, multi, nodes, placing, queries, sessions, watching
+from coord.operations import (
+    acls,
+    ensemble,
+    multi,
+    nodes,
+    placing,
+    queries,
+    quotas,
+    sessions,
+    watching,
+)
 from coord.operations.context import Answer, Apply
 from coord.operations.layout import BODY_AT, MultiLayout, RequestLayout
 from coord.operations.sessions import REQUESTS, Internal
@@ -97,6 +107,8 @@ ROWS: Final[tuple[Row, ...]] = (
     Write(Internal.EXPIRE, NOTHING, sessions.expire, is_public=False),
     Write(Internal.REAP, NOTHING, nodes.reap, is_public=False),
     Write(Internal.UPGRADE, NOTHING, sessions.upgrade, is_public=False),
+    Write(Internal.SWEEP, NOTHING, sessions.sweep, is_public=False),
+    Write(Internal.COUNTED, NOTHING, quotas.counted, is_public=False),
     *IN_MULTI_READ,
     Read(
         OpCode.MULTI_READ,

@@ -72,7 +72,12 @@ PING: Final = int(OpCode.PING)
 SYNC: Final = int(OpCode.SYNC)
 RECONFIG: Final = int(OpCode.RECONFIG)
 ALTER: Final = int(OpCode.ALTER)
+DELETE: Final = int(OpCode.DELETE)
+SET_ACL: Final = int(OpCode.SET_ACL)
+TOUCHED_BYTES_MAX: Final = 16 << 20
+"""Of the znodes that one client's deletes and setACLs under way name: 5 ms to read them."""
 GET_DATA: Final = int(OpCode.GET_DATA)
+EXISTS: Final = int(OpCode.EXISTS)
 AUTH: Final = int(OpCode.AUTH)
 SASL: Final = int(OpCode.SASL)
 CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
@@ -124,6 +129,8 @@ class Clients(Audience):
         """Sessions that began or were resumed, for `SessionTracker`, which empties it."""
         self.over: set[int] = set()
         """Sessions that ended, likewise."""
+        self._closing: dict[int, tuple[InFlightRequest, int]] = {}
+        """By session: a closeSession and its error code, until the last ephemeral node is gone."""
         self.refusal_log = RefusalLog(warn)
         self.back_pressure = BackPressure(origin, watches, self._take_parked, self.cut_off)
         self.long_requests = LongRequests(origin, self.cut_off)
@@ -151,6 +158,10 @@ class Clients(Audience):
         """Requests and replies of connections that are gone; those of living ones stand in them."""
         self.latency = Latency()
         self.disk_reserve = DiskReserve()
+        self.busy_ms = 10
+        """Costly reads may take so long in one round; then each client has one in its turn."""
+        self._costly_ms = self._costly_round_ms = 0
+        """How long they have taken, and in the round of which time."""
         self.audit: Audit | None = None
         """Takes what is told of each write; None: nothing is."""
         self.request_bytes_max = FRAME_BYTES_MAX  # who sends a longer one is cut off
@@ -182,6 +193,9 @@ class Clients(Audience):
         connection.let_go()
         if self.attached.get(connection.session_id) is connection:
             del self.attached[connection.session_id]
+        closing = self._closing.get(connection.session_id)
+        if closing is not None and closing[0].connection is connection:
+            del self._closing[connection.session_id]
         self.watches.drop(connection)
         self.long_requests.closed(connection)
         self.late_pings.forget(connection)
@@ -302,7 +316,10 @@ class Clients(Audience):
             # zxid that it knows, and would miss what changed until then under the other watches.
             zxid = min(zxid, RELATIVE_ZXID.unpack_from(frame, REQUEST.size)[0])
         try:
-            body = self.machine.answer(connection.caller, opcode, frame)
+            if opcode in (GET_DATA, EXISTS):
+                body = self.machine.answer(connection.caller, opcode, frame)
+            else:
+                body = self._answer_costly(connection, opcode, frame)
         except ZooKeeperError as error:
             self._tell_of_misuse(connection, opcode, frame, error)
             self._reply_error(connection, xid, opcode, error.code)
@@ -319,6 +336,18 @@ class Clients(Audience):
         if connection.outbox_bytes > self.back_pressure.portion:
             self.back_pressure.park(connection)
             self.memory.grown(len(body))
+
+    def _answer_costly(self, connection: Connection, opcode: int, frame: bytes) -> bytes | Slices:
+        """Answer a read that may look at much more than its reply shows; note the time it takes."""
+        if self._costly_round_ms != self.now_ms:
+            self._costly_ms, self._costly_round_ms = 0, self.now_ms
+        begun_ms = self._clock()
+        try:
+            return self.machine.answer(connection.caller, opcode, frame)
+        finally:
+            self._costly_ms += self._clock() - begun_ms
+            if self._costly_ms >= self.busy_ms:
+                self.back_pressure.park(connection)
 
     def _tell_of_misuse(
         self, connection: Connection, opcode: int, frame: bytes, error: ZooKeeperError
@@ -361,6 +390,7 @@ class Clients(Audience):
         if queue and (
             self.back_pressure.are_outstanding
             or (type(queue[-1]) is bytes and not self._stands_behind_little(request))
+            or (opcode in (DELETE, SET_ACL) and not self._touches_little(request, frame))
         ):
             connection.park_first(frame)
             self.back_pressure.park(connection)
@@ -409,6 +439,18 @@ class Clients(Audience):
         request.reads_bytes = size
         return True
 
+    def _touches_little(self, request: InFlightRequest, frame: bytes) -> bool:
+        """Whether a client may have one more short write under way that reads a whole znode.
+
+        An entry is bounded by the bytes of its requests, and a thousand of these could read 1 GiB.
+        """
+        try:
+            size = self.machine.size_of_target(frame)
+        except ZooKeeperError:
+            return True  # it is refused next
+        request.reads_bytes += size * OWED_BYTES_MAX // TOUCHED_BYTES_MAX
+        return request.connection.owed_bytes + request.reads_bytes <= OWED_BYTES_MAX
+
     def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         """Take what the leader has to answer; all that comes behind it waits."""
         if self.demanded and self._is_stranger(connection, xid):
@@ -447,10 +489,13 @@ class Clients(Audience):
 
     # ------------------------------------------------------------------------------- sessions
 
-    def _attached(self, connection: Connection, error: int, body: bytes) -> None:
+    def _attached(self, connection: Connection, zxid: int, error: int, body: bytes) -> None:
         if error:
             connection.write(connection.protocol.refuse())
             connection.finish()
+            return
+        if zxid < connection.resumed_zxid:
+            self.cut_off(connection, LOST_WRITES)  # rule 4 of `admission`
             return
         session = jute.decode(Attached, body)[0]
         self.touched.add(session.session_id)
@@ -526,6 +571,14 @@ class Clients(Audience):
         if connection is not None and not connection.ending:
             connection.abort()
 
+    def swept(self, session_id: int) -> None:
+        """The last ephemeral node of a session is gone: who has closed it gets the reply."""
+        closing = self._closing.pop(session_id, None)
+        if closing is not None:
+            request, error = closing
+            request.answer = error, b""
+            self._drain(request.connection)
+
     def session_attached(self, session_id: int, attachment: int) -> None:
         """A session began, or has a newer attachment; an older connection here is cut."""
         self.newly_attached.add(session_id)
@@ -556,13 +609,13 @@ class Clients(Audience):
         if connection.close_when_sent:
             return
         if request.opcode == ATTACH:
-            if not error and zxid < connection.resumed_zxid:
-                self.cut_off(connection, LOST_WRITES)  # rule 4 of `admission`
-            else:
-                self._attached(connection, error, body)
+            self._attached(connection, zxid, error, body)
             return
         if error == SESSION_MOVED:
             connection.abort()
+            return
+        if request.opcode == CLOSE_SESSION and connection.session_id in self.machine.ending:
+            self._closing[connection.session_id] = request, error
             return
         request.reply = encode_reply(request.xid, zxid, error, body)
         self.latency.add(self.now_ms - request.since_ms)
@@ -624,7 +677,9 @@ class Clients(Audience):
         """Answer a read that is next, and what can be answered behind it."""
         portion = self.back_pressure.portion
         while read is not None:
-            if (connection.held or connection.outbox_bytes > portion) and connection.park_reads():
+            is_late = self._costly_ms >= self.busy_ms and self._costly_round_ms == self.now_ms
+            is_full = bool(connection.held) or connection.outbox_bytes > portion
+            if (is_late or is_full) and connection.park_reads():
                 connection.park_first(read)
                 self.back_pressure.park(connection)
                 return

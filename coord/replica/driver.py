@@ -8,7 +8,7 @@ import attrs
 from coord.consensus.log import HardState, LogPosition, LogReader
 from coord.consensus.settings import NodeSettings
 from coord.operations.context import Backups, Login
-from coord.operations.slices import Slices
+from coord.operations.slices import BUDGET, Budget, Slices
 from coord.replica.audit import Audit
 from coord.replica.messages import MemberAddresses
 from coord.state.store import Store
@@ -57,6 +57,11 @@ class ReplicaSettings:
     """So many clients of one host may be connected; 0: all that come."""
     audit: Audit | None = None
     """Takes what is told of each write of its clients; None: nothing is."""
+    budget: Budget = BUDGET
+    """The same at all replicas; a simulation has a smaller one."""
+    busy_ms: int = 10
+    """A round that has taken so long begins no further entry, and no further costly read of a
+    client that has had one."""
 
 
 @attrs.frozen(kw_only=True)

@@ -13,8 +13,12 @@ Rules:
 3. Origin bundles go to a leader that is established; a new one gets all that is not applied.
 4. A state that is found to be wrong, or damaged, is not served any more: the driver begins anew
    without one, see `divergence`.
+5. A round that has taken `busy_ms` leaves the other committed entries to the next one, so that
+   clients and peers are served in between. Meanwhile the replica is behind: it proposes nothing,
+   and its driver writes nothing to the log, so it takes on no more than it can apply.
 """
 
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -31,6 +35,7 @@ from coord.replica.driver import Driver, Inbox, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
 from coord.replica.leases import NEVER
 from coord.replica.links import DurableSends, Link, Links, RemovedError
+from coord.replica.long_steps import LongSteps
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
     BarrierReply,
@@ -104,18 +109,29 @@ class Replica:
             tell=driver.warn,
         )
         self.measurements = Measurements()
+        self._long_steps = LongSteps(self.clients.origin)
         if recovered.lacks_state:
             self.reload.begin()
-        self._persists: tuple[Persist, ...] = ()
-        """What the driver is to make durable after this round."""
-        self._ticked_ms = NEVER
+        self._have_had_no_round()
         self._durable_sends = DurableSends(self.links)
         self._leader = 0
         """Who leads, once that is established; else 0."""
         self._leader_epoch = 0
-        self._reported_ms = 0
         self.writes = WritePath(node, self.clients.origin, self.links, self.sessions, driver)
         self._receivers = self._receivers_by_type()
+
+    def _have_had_no_round(self) -> None:
+        self._persists: tuple[Persist, ...] = ()
+        """What the driver is to make durable after this round."""
+        self._unapplied: deque[LogEntry] = deque()
+        """Committed entries that wait for the next round (rule 5)."""
+        self._has_applied = False
+        """Whether this round has applied an entry, and is not the first round."""
+        self._has_started = False
+        self._is_counting = False
+        """Leader: whether it counts for a quota, a slice in each round."""
+        self._ticked_ms = NEVER
+        self._reported_ms = 0
 
     def _make_clients(self, recovered: RecoveredState) -> Clients:
         clients = Clients(
@@ -127,6 +143,7 @@ class Replica:
             self._driver.warn,
         )
         clients.audit = self.settings.audit
+        clients.busy_ms = self.settings.busy_ms
         clients.request_bytes_max = self.settings.request_bytes_max
         clients.demanded = self.settings.require_auth
         clients.back_pressure.outstanding_max = self.settings.outstanding_max
@@ -156,7 +173,7 @@ class Replica:
         }
 
     def _machine_of(self, store: Store) -> StateMachine:
-        machine = StateMachine(store, self._watches)
+        machine = StateMachine(store, self._watches, self.settings.budget)
         machine.know_super(self.settings.super_digest, self.settings.super_users)
         machine.admit_logins(self.settings.begin_login)
         if self._driver.backups is not None:
@@ -184,8 +201,15 @@ class Replica:
         return self.writes.awaits_more
 
     @property
+    def is_behind(self) -> bool:
+        """Whether committed entries wait to be applied: then the log is not written (rule 5)."""
+        return bool(self._unapplied)
+
+    @property
     def can_go_on(self) -> bool:
         """Whether there is more to do at once: another round is due, though nothing comes."""
+        if self._unapplied or self._is_counting:
+            return True
         return self.clients.back_pressure.can_go_on or (
             self.writes.awaits_link and not self.links.is_busy(self._leader)
         )
@@ -234,7 +258,10 @@ class Replica:
         if now_ms - self._ticked_ms >= every_ms:
             self._ticked_ms = now_ms
             self._tick()
+        elif self._is_counting:
+            self._is_counting = self._long_steps.count(self.machine)
         self._advance()
+        self._has_applied, self._has_started = False, True
         self.idleness.look(now_ms)
         if self.clients.commands:
             self.clients.answer_commands(self._driver.answer_command)
@@ -327,15 +354,22 @@ class Replica:
                 raise_level(self.node, self.links)
             if level >= WINDOWS_LEVEL:
                 self.node.allow_windows()
+            self._is_counting = self._long_steps.count(self.machine)
             self.changes.tick(self.now_ms, level)
             self._answer_asked()
         self._send_lost_again()
 
     def _advance(self) -> None:
         """Do all that follows from what has come."""
+        if self._unapplied:
+            self._apply_some()
+            self._pass_barriers()
         while True:
             self._note_leader()
-            self.writes.go_on(self.now_ms, self.applied.index)
+            if not self._unapplied:
+                if self.machine.ending and self._leader == self.id:
+                    self._long_steps.sweep(self.machine)
+                self.writes.go_on(self.now_ms, self.applied.index)
             self._ask_barrier()
             if self.clients.pending_changes.are_new:
                 self._ask_for_changes()
@@ -367,20 +401,33 @@ class Replica:
         for name in effects.discard:
             self.transfers.discard(name)
         if effects.apply or effects.confirmed:
-            for request, body in self.clients.barriers.passed(self.applied.index):
-                self.clients.barrier_passed(request, body)
+            self._pass_barriers()
+
+    def _pass_barriers(self) -> None:
+        for request, body in self.clients.barriers.passed(self.applied.index):
+            self.clients.barrier_passed(request, body)
 
     def _change_state(self, effects: Effects) -> None:
         """Change the state as was agreed, then tell reads that they may look."""
         if effects.install is not None:
             self._install(effects.install)
         if not self.reload.is_needed:
-            for entry in effects.apply:
-                self._apply(entry)
-            for peer, echo in self.sessions.caught_up():
-                self._tell(peer, echo)
+            self._unapplied.extend(effects.apply)
+            self._apply_some()
         for token, index in effects.confirmed:
             self._barrier_confirmed(token, index)
+
+    def _apply_some(self) -> None:
+        """Apply what this round has time for (rule 5); all in the first, which serves nobody."""
+        unapplied = self._unapplied
+        while unapplied:
+            if self._has_applied and self._driver.now_ms() - self.now_ms >= self.settings.busy_ms:
+                break
+            self._has_applied = self._has_started
+            self._apply(unapplied.popleft())
+        self.node.may_apply = not unapplied
+        for peer, echo in self.sessions.caught_up():
+            self._tell(peer, echo)
 
     def _apply(self, entry: LogEntry) -> None:
         assert entry.index == self.applied.index + 1, "entries are applied in order, each once"
@@ -403,12 +450,19 @@ class Replica:
         """A snapshot replaces the tree: clients re-attach, for a jump would swallow events."""
         self.clients.close_all()
         self.transfers.give_up_receiving()
+        self._unapplied.clear()
+        self.node.may_apply = True
+        self._stop_long_steps()
         self.clients.machine = self._machine_of(self._driver.install())
         self.clients.origin.forget(*self.machine.origin(self.id))
         self.applied = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         self.configuration = snapshot.configuration.encode()
         self.sessions.installed(snapshot.index)
         self.reload.end()
+
+    def _stop_long_steps(self) -> None:
+        self._long_steps.stop()
+        self._is_counting = False
 
     def _go_on_reloading(self) -> None:
         """Nobody is served meanwhile: clients go elsewhere; then all after the tree is applied."""
@@ -430,6 +484,7 @@ class Replica:
         self._leader, self._leader_epoch = leader, epoch
         self.measurements.led_by(leader, self.now_ms)
         self.writes.led_by(leader)
+        self._stop_long_steps()
         self._lose_changes()
         self.sessions.new_term(leads=leader == self.id)
         if leader:
@@ -498,8 +553,7 @@ class Replica:
     def _barrier_answered(self, peer: int, message: BarrierReply) -> None:
         if peer == self._leader:
             self.clients.barriers.confirmed(message.token, message.index)
-            for request, body in self.clients.barriers.passed(self.applied.index):
-                self.clients.barrier_passed(request, body)
+            self._pass_barriers()
 
     # ------------------------------------------------------------- members, quorums, disks
 

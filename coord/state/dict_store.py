@@ -1,7 +1,8 @@
 """A store in dictionaries: for tests, the simulation and the test kit."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 
+from coord.state.paths import child_of
 from coord.state.store import Store, Table
 
 
@@ -68,6 +69,13 @@ class DictStore(Store):
         """Return the names that `children` returns now."""
         return ListedValues(self.children(path))
 
+    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+        """Go through the records at and below a path, as they are at the first step."""
+        paths = [path] if path in self._nodes else []
+        for each in paths:
+            paths += [child_of(each, name) for name in self._names.get(each, ())]
+        yield from [self._nodes[each] for each in paths]
+
     def row_listing(self, table: Table, prefix: bytes) -> ListedValues:
         """Return the values that `rows` returns now."""
         return ListedValues([value for _, value in self.rows(table, prefix)])
@@ -84,9 +92,10 @@ class DictStore(Store):
         """Remove a row that exists."""
         del self._rows[table][key]
 
-    def rows(self, table: Table, prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def rows(
+        self, table: Table, prefix: bytes = b"", least: bytes = b""
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Go through the rows whose keys begin with the prefix, in the order of their keys."""
         rows = self._rows[table]
-        for key in sorted(rows):
-            if key.startswith(prefix):
-                yield key, rows[key]
+        for key in sorted(key for key in rows if key >= least and key.startswith(prefix)):
+            yield key, rows[key]

@@ -39,6 +39,9 @@ FORMAT_LEVEL: Final = 8
    store what such a one would not see: see `coord.storage.write_ahead`.
 8. Rules that the second release does not know.
    The settings name what passwords are hashed with: see `coord.state.passwords`.
+   An entry has a budget: a session with many ephemeral nodes ends in slices, and so is a quota over
+   many znodes counted (`coord.operations.sessions`, `coord.operations.quotas`). A multi changes at
+   most 256 MiB. Descendants are counted for the upper levels alone (`coord.state.tree`).
 
 Replicas compare their states, so an ensemble changes its rules in one entry of the log, once all
 its members know the new ones: see `coord.replica.changes`.
@@ -167,6 +170,8 @@ def configuration_version(tree: DataTree) -> int:
 def put_settings(tree: DataTree, settings: Settings) -> None:
     """Write the replicated settings."""
     tree.put_row(Table.META, SETTINGS_KEY, jute.encode(settings))
+    if settings.format_level >= EIGHTH_RULES:
+        tree.count_upper_levels()
 
 
 def settings_of(tree: DataTree) -> Settings:

@@ -10,9 +10,8 @@ from coord.state.record import KIND_AT, NodeKind
 from coord.state.store import Store, Table
 from coord.state.tree import due_of
 
-ROWS_MAX: Final = 20_000
-"""Looked at in one go, which takes some 50 ms. Where more containers lost their last child within a
-minute, the znodes with a time to live behind them wait until those have gone."""
+ROWS_MAX: Final = 10_000
+"""Looked at in one go, which takes some 15 ms."""
 
 LOOK_MS: Final = 1000
 """Between two looks."""
@@ -43,8 +42,6 @@ def reapable(
     """
     found: list[tuple[bytes, int, int]] = []
     for _key, value in _seem_due(store, latest_ms, limit, emptied=emptied):
-        if len(found) == limit:
-            break
         path = value[4:]
         record = store.get(path)
         assert record is not None, path
@@ -53,6 +50,8 @@ def reapable(
         if due_ms and age_of is not None and age_of(stat.mzxid, stat.mtime) <= due_ms - stat.mtime:
             continue
         found.append((path, stat.mzxid, stat.pzxid))
+        if len(found) == limit:
+            break
     return found
 
 
@@ -60,8 +59,8 @@ def _seem_due(
     store: Store, latest_ms: int, limit: int, *, emptied: bool
 ) -> Iterator[tuple[bytes, bytes]]:
     """Go through the first rows that are due, and now and then through as many further on."""
-    listed = itertools.islice(store.rows(Table.REAPABLE), ROWS_MAX)
-    asked = (row for row in listed if emptied or rows.due_of(row[0]))
+    least = b"" if emptied else rows.due_key(1)  # emptied containers are due from 0 on
+    asked = itertools.islice(store.rows(Table.REAPABLE, b"", least), ROWS_MAX)
     due = itertools.takewhile(lambda row: rows.due_of(row[0]) < latest_ms, asked)
     yield from itertools.islice(due, limit)
     turn, since_ms = divmod(latest_ms, TURN_MS)

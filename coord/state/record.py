@@ -192,14 +192,14 @@ def with_children_created(record: bytes, path: bytes, zxid: int, count: int) -> 
     return _with_family(content, record, path, zxid, count)
 
 
-def with_child_deleted(record: bytes, path: bytes, zxid: int) -> tuple[bytes, int]:
-    """Return a parent's record after the death of a child, and how its checksum moved."""
+def with_children_deleted(record: bytes, path: bytes, zxid: int, count: int) -> tuple[bytes, int]:
+    """Return a parent's record after the death of so many children; and how its checksum moved."""
     at = len(record) - STAT_SIZE
     cversion: int = read_i32_be(record, at + CVERSION)
     content = BytesWriter()
     content.write(record[HEAD_AT : at + CVERSION])
-    write_i32_be(content, cversion + 1 if cversion != _INT_MAX else _INT_MIN)
-    return _with_family(content, record, path, zxid, -1)
+    write_i32_be(content, wrapped(cversion + count))
+    return _with_family(content, record, path, zxid, -count)
 
 
 def _with_family(
@@ -252,9 +252,10 @@ def body_of(record: bytes) -> bytes:
     return record[ACL_AT + read_i32_be(record, ACL_LENGTH_AT) :]
 
 
-def data_of(record: bytes) -> bytes:
-    """Return the data; none for null."""
-    return body_of(record)[4:-STAT_SIZE]
+def data_of(record: bytes, most: int = _INT_MAX) -> bytes:
+    """Return the data, or at most so many bytes of it; none for null."""
+    at: int = ACL_AT + read_i32_be(record, ACL_LENGTH_AT) + 4
+    return record[at : min(at + most, len(record) - STAT_SIZE)]
 
 
 def stat_of(record: bytes) -> StatRecord:

@@ -54,6 +54,11 @@ def reapable_key(due_ms: int, path: bytes) -> bytes:
     return _DUE.pack(due_ms) + _hash(path)
 
 
+def due_key(due_ms: int) -> bytes:
+    """Return what the keys of the nodes begin with that may go from `due_ms` on."""
+    return _DUE.pack(due_ms)
+
+
 def due_of(key: bytes) -> int:
     """Return from when on the node of this key in REAPABLE may go."""
     due_ms: int = _DUE.unpack_from(key)[0]

@@ -66,6 +66,10 @@ class SessionTable:
             self.attachments[session_id] = attachment
             if attachment == BARRED:
                 self._barred.add(session_id)
+        self.ending: dict[int, bytes] = {
+            rows.session_id_of(key): value[4:] for key, value in tree.store.rows(Table.ENDING)
+        }
+        """A copy of the table ENDING. The session that has waited longest comes first."""
 
     def __len__(self) -> int:
         return len(self.attachments)
@@ -113,18 +117,26 @@ class SessionTable:
         self._put(session_id, attachment + 1, timeout_ms)
         return attachment + 1
 
-    def end(self, session_id: int) -> list[bytes]:
-        """Forget a session that lives; return the paths of its ephemeral nodes, sorted."""
+    def end(self, session_id: int) -> None:
+        """Forget a session that lives; its ephemeral nodes stay."""
         del self.attachments[session_id]
         del self._timeouts_ms[session_id]
         self._barred.discard(session_id)
         self._tree.delete_row(Table.SESSIONS, rows.session_key(session_id))
-        return self.ephemerals(session_id)
 
-    def ephemerals(self, session_id: int) -> list[bytes]:
-        """Return the paths of the ephemeral nodes of a session, sorted."""
-        found = self._tree.store.rows(Table.EPHEMERALS, rows.session_key(session_id))
-        return sorted(path_in(value) for _, value in found)
+    def ephemerals_left(self, session_id: int) -> Iterator[tuple[bytes, bytes]]:
+        """Go through the rows of a session's ephemeral nodes, in the same order at all replicas."""
+        least = self.ending.get(session_id, b"")
+        return self._tree.store.rows(Table.EPHEMERALS, rows.session_key(session_id), least)
+
+    def swept(self, session_id: int, last: bytes | None) -> None:
+        """The ephemeral nodes of a session are deleted up to this key; None: all of them."""
+        was_ending = self.ending.pop(session_id, None) is not None
+        if last is not None:
+            self.ending[session_id] = last
+            self._tree.put_row(Table.ENDING, rows.session_key(session_id), last)
+        elif was_ending:
+            self._tree.delete_row(Table.ENDING, rows.session_key(session_id))
 
     def ephemeral_listing(self, session_id: int) -> Listing:
         """Return the rows of a session's ephemeral nodes, which `path_in` reads, over time."""

@@ -14,7 +14,7 @@ Rules
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from enum import IntEnum
 from typing import Any, Final, Protocol
 
@@ -30,6 +30,8 @@ class Table(IntEnum):
     ORIGINS = 3  # replica id -> its last applied start and number
     REAPABLE = 4  # due time + hash of the path -> path
     DESCENDANTS = 5  # path (hashed when long) -> how many descendants lie deeper than the children
+    ENDING = 6  # id of a session that is over -> key of the last of its ephemerals that was deleted
+    UNCOUNTED = 7  # path (hashed when long) -> zxid at which its quota began, path
 
 
 PATH_KEY: Final = b"path_key"
@@ -84,6 +86,15 @@ class Store(ABC):
         raise NotImplementedError
 
     @abstractmethod
+    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+        """Go through the records at and below a path other than the root, in any order.
+
+        They are those of the moment of the first step, whatever changes later. None stands for
+        something that was passed over, so that no step is long. Close the generator in the end.
+        """
+        raise NotImplementedError
+
+    @abstractmethod
     def row_listing(self, table: Table, prefix: bytes) -> Listing:
         """Likewise the values that `rows` returns now, in any order."""
         raise NotImplementedError
@@ -102,10 +113,13 @@ class Store(ABC):
         """Remove a row that exists."""
 
     @abstractmethod
-    def rows(self, table: Table, prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def rows(
+        self, table: Table, prefix: bytes = b"", least: bytes = b""
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Go through the rows whose keys begin with the prefix, in the order of their keys.
 
-        Nothing is put or deleted while an iterator is in use.
+        Keys below `least` are left out, and cost nothing. Nothing is put or deleted while an
+        iterator is in use.
         """
         raise NotImplementedError
 
@@ -116,6 +130,14 @@ class UndoLog(Store):
     def __init__(self, store: Store) -> None:
         self._store = store
         self._undo: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        # Only the oldest record of a node is kept: a multi may change a large one in each part.
+        self._kept: set[bytes] = set()
+        self.kept_bytes = 0
+        """Of the records that would be put back."""
+
+    def keep(self, undo: Callable[..., None], *arguments: Any) -> None:
+        """Keep what undoes a change that was made outside the store."""
+        self._undo.append((undo, arguments))
 
     def roll_back(self) -> None:
         """Undo all of it, the last change first."""
@@ -139,6 +161,10 @@ class UndoLog(Store):
         """Return the names that `children` returns now."""
         return self._store.listing(path)
 
+    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+        """Go through the records at and below a path."""
+        return self._store.subtree(path)
+
     def row_listing(self, table: Table, prefix: bytes) -> Listing:
         """Return the values that `rows` returns now."""
         return self._store.row_listing(table, prefix)
@@ -147,9 +173,11 @@ class UndoLog(Store):
         """Return the value of a row, or None when there is none."""
         return self._store.row(table, key)
 
-    def rows(self, table: Table, prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def rows(
+        self, table: Table, prefix: bytes = b"", least: bytes = b""
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Go through the rows whose keys begin with the prefix, in the order of their keys."""
-        return self._store.rows(table, prefix)
+        return self._store.rows(table, prefix, least)
 
     def add(self, path: bytes, record: bytes) -> None:
         """Create a node that does not exist."""
@@ -161,13 +189,18 @@ class UndoLog(Store):
         old = self.get(path)
         if old is None:
             self._undo.append((self._store.delete, (path,)))
-        else:
+        elif path not in self._kept:
+            self._kept.add(path)
+            self.kept_bytes += len(old)
             self._undo.append((self._store.put, (path, old)))
         self._store.put(path, record)
 
     def delete(self, path: bytes) -> None:
         """Remove a node that exists and has no children."""
-        self._undo.append((self._store.put, (path, self.get(path))))
+        old = self.get(path)
+        assert old is not None, path
+        self.kept_bytes += len(old)
+        self._undo.append((self._store.put, (path, old)))
         self._store.delete(path)
 
     def put_row(self, table: Table, key: bytes, value: bytes) -> None:

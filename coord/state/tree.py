@@ -12,16 +12,18 @@ Whatever changes a node goes through here, so that these hold between two operat
 3. REAPABLE lists each container and TTL node without children, under the time it may go.
 4. DESCENDANTS has, for each node but the root, how many descendants lie deeper than its children,
    and no row where it is none: a tree of two levels has no rows and pays nothing. (These rows are
-   written by `save`, once for all operations of an entry.)
+   written by `save`, once for all operations of an entry.) Where the row (META, "depth") names a
+   depth, that holds down to there alone: else a create would cost a row for each of its ancestors.
 5. `sum` is the sum of the checksums of all nodes and of all rows but (META, "state").
 
-While children are created one after the other below one parent, 1, 4 and 5 wait: its record is
-written once for all of them, by `settle`, and so is what quotas count. Before anything else is read
-or changed, `settle` is called.
+While children are created and deleted one after the other below one parent, 1, 3, 4 and 5 wait: its
+record is written once for all of them, by `settle`, and so is what quotas count. Before anything
+else is read or changed, `settle` is called.
 
 Nothing is checked here: the operations did.
 """
 
+from bisect import bisect_left, bisect_right, insort
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -34,6 +36,9 @@ from coord.state.record import KIND_AT, STAT_SIZE, NodeKind, checksum_of, crc32
 from coord.state.store import Store, Table, UndoLog
 
 STATE_KEY: Final = b"state"
+DEPTH_KEY: Final = b"depth"
+COUNTED_DEPTH: Final = 16
+"""Down to this level the descendants of a node are counted as they come and go."""
 CONTAINER_IDLE_MS: Final = 300_000
 """How long a container without any child so far may live, as in ZooKeeper 3.10."""
 
@@ -63,31 +68,33 @@ class TreeState(NamedTuple):
     """The digest without this row."""
 
 
-Savepoint = tuple[Store, UndoLog, tuple[int, ...], dict[bytes, int], frozenset[bytes]]
-"""What undoes a multi: the store, the undo log over it, the counts, the changes of DESCENDANTS, the
-quotas."""
+Savepoint = tuple[Store, UndoLog, tuple[int, ...], dict[bytes, int]]
+"""What undoes a multi: the store, the undo log over it, the counts, the changes of DESCENDANTS."""
 
 
 class DataTree:
     """The state of one replica in a store."""
 
     __slots__ = (
+        "_counted_depth",
+        "_deaths",
         "_deeper_changes",
         "_grandchildren",
         "_grandparent",
-        "_last_create",
+        "_last_change",
         "_parent",
         "_parent_path",
+        "_quota_lengths",
         "data_bytes",
         "digest",
         "ephemeral_count",
         "last_session",
-        "new_children",
         "node_count",
         "quotas",
         "store",
         "sum",
         "time_ms",
+        "unsettled",
         "usage",
         "zxid",
     )
@@ -102,10 +109,10 @@ class DataTree:
     # As in `TreeState`.
     digest: int
     """As of the last `save`: what two replicas that have applied the same entries must agree on."""
-    new_children: int
-    """Children that the record of their parent does not count yet; 0: all is settled."""
-    quotas: frozenset[bytes]
-    """The paths that have a quota; kept by `coord.operations.quotas`."""
+    unsettled: int
+    """Births and deaths that the record of their parent does not count yet."""
+    quotas: set[bytes]
+    """The paths that have a quota; `coord.operations.quotas` keeps them, by `limit`."""
     usage: dict[bytes, tuple[int, int]]
     """Znodes and bytes that a quota knows of, by the znode that does not say so yet."""
 
@@ -118,12 +125,16 @@ class DataTree:
         # How many more were added to the last of them: most often the next one is the same.
         self._grandparent = b""
         self._grandchildren = 0
-        self.new_children = 0
-        self.quotas = frozenset()
+        self.unsettled = 0
+        self._deaths = 0  # of those
+        self.quotas = set()
+        self._quota_lengths: list[int] = []  # of their paths, sorted
         self.usage = {}
         self._parent_path = b""
         self._parent = b""
-        self._last_create = 0
+        self._last_change = 0
+        depth = self.row(Table.META, DEPTH_KEY)
+        self._counted_depth = 0 if depth is None else depth[0]  # 0: all levels
         stored = self.row(Table.META, STATE_KEY)
         (
             self.zxid,
@@ -163,19 +174,25 @@ class DataTree:
         return self.store.get(path) if path.startswith(ROOT) else None
 
     def parent(self, path: bytes) -> bytes | None:
-        """Return the record of a node below which another is to be created, or None.
+        """Return the record of a node below which another is to be created or deleted, or None.
 
-        It may not count its newest children yet.
+        It may not count the newest changes of its children yet.
         """
-        if self.new_children and path == self._parent_path:
+        if self.unsettled and path == self._parent_path:
             return self._parent
         if self.usage and path in self.usage:  # else it would change under the caller's hands
             self.settle()
         return self.node(path)
 
+    def child(self, path: bytes) -> bytes | None:
+        """Return the record of a node that is to be deleted, or None; before `parent` is asked."""
+        if (self.unsettled and path == self._parent_path) or (self.usage and path in self.usage):
+            self.settle()
+        return self.node(path)
+
     def births(self, path: bytes, record: bytes) -> int:
         """Return how many children were ever created below a node, whose record `parent` gave."""
-        uncounted = self.new_children if path == self._parent_path else 0
+        uncounted = self.unsettled - self._deaths if path == self._parent_path else 0
         return znode.creates_of(record) + uncounted
 
     def create(
@@ -194,14 +211,18 @@ class DataTree:
         if head[0]:
             self._list(path, record)
         parent_path, old = parent
-        if not self.new_children or parent_path != self._parent_path:
-            self.settle()
-            self._parent_path, self._parent = parent_path, old
-            if old[KIND_AT] > _EPHEMERAL:
-                self._unlist(parent_path, old)
-        self.new_children += 1
-        self._last_create = zxid
+        if not self.unsettled or parent_path != self._parent_path:
+            self._turn_to(parent_path, old)
+        self.unsettled += 1
+        self._last_change = zxid
         return record
+
+    def _turn_to(self, path: bytes, record: bytes) -> None:
+        """Begin to gather the changes of the children of another parent."""
+        self.settle()
+        self._parent_path, self._parent = path, record
+        if record[KIND_AT] > _EPHEMERAL:
+            self._unlist(path, record)
 
     def place(self, path: bytes, record: bytes) -> None:
         """Create a node as it was elsewhere; the record of its parent counts it already."""
@@ -214,14 +235,21 @@ class DataTree:
         self._count_deeper(path[: last_slash(path)], 1)
 
     def settle(self) -> None:
-        """Write what waits: what new children change in their parent, what quotas count."""
-        if self.new_children:
-            path, old, count = self._parent_path, self._parent, self.new_children
-            new, moved = znode.with_children_created(old, path, self._last_create, count)
-            self.new_children = 0
+        """Write what waits: what births and deaths change in their parent, what quotas count."""
+        if self.unsettled:
+            path, new, deaths = self._parent_path, self._parent, self._deaths
+            births = self.unsettled - deaths
+            self.unsettled = self._deaths = 0
+            if births:
+                new, moved = znode.with_children_created(new, path, self._last_change, births)
+                self.sum += moved
+            if deaths:
+                new, moved = znode.with_children_deleted(new, path, self._last_change, deaths)
+                self.sum += moved
+                if new[KIND_AT] > _EPHEMERAL:
+                    self._list(path, new)
             self.store.put(path, new)
-            self.sum += moved
-            self._count_deeper(path, count)
+            self._count_deeper(path, births - deaths)
         if self.usage:
             self._save_usage()
 
@@ -236,20 +264,21 @@ class DataTree:
         self.usage = {}
 
     def delete(self, path: bytes, record: bytes, parent: tuple[bytes, bytes]) -> None:
-        """Delete a node without children."""
+        """Delete a node without children; `child` gave its record, and `parent` its parent's."""
+        parent_path, old = parent
+        if not self.unsettled or parent_path != self._parent_path:
+            self._turn_to(parent_path, old)
+        self.unsettled += 1
+        self._deaths += 1
+        self._last_change = self.zxid
         self.store.delete(path)
-        self.usage.pop(path, None)
         self.node_count -= 1
         self.data_bytes -= len(path) + znode.data_length_of(record)
-        parent_path, old = parent
-        new, moved = znode.with_child_deleted(old, parent_path, self.zxid)
-        self.store.put(parent_path, new)
-        self.sum += moved - checksum_of(record)
+        self.sum -= checksum_of(record)
         if record[KIND_AT]:
             self._unlist(path, record)
-        if new[KIND_AT] > _EPHEMERAL:
-            self._list(parent_path, new)
-        self._count_deeper(parent_path, -1)
+        if znode.creates_of(record) and not self._is_counted(path):
+            self.delete_row(Table.DESCENDANTS, rows.path_key(path))  # of when all levels had one
 
     def set_data(self, path: bytes, old: bytes, data: bytes) -> bytes:
         """Replace the data of a node; return its Stat."""
@@ -274,25 +303,76 @@ class DataTree:
         self.store.put(path, new)
         self.sum += checksum_of(new) - (0 if old is None else checksum_of(old))
 
-    def descendants(self, path: bytes, record: bytes) -> int:
-        """Return how many nodes lie below this one."""
+    def descendants(self, path: bytes, record: bytes) -> int | None:
+        """Return how many nodes lie below this one; None where it is too deep to keep count."""
         if path == ROOT:
             return self.node_count - 1
+        children = znode.children_of(record)
+        if not self._is_counted(path):
+            return None if children else 0
         self._save_deeper()
-        return znode.children_of(record) + self._deeper(rows.path_key(path))
+        return children + self._deeper(rows.path_key(path))
+
+    def count_upper_levels(self) -> None:
+        """Keep the numbers of descendants down to COUNTED_DEPTH alone, from now on (rule 4)."""
+        self._save_deeper()
+        self._counted_depth = COUNTED_DEPTH
+        self.put_row(Table.META, DEPTH_KEY, bytes([COUNTED_DEPTH]))
+
+    def _is_counted(self, path: bytes) -> bool:
+        return self._counted_part(path) == path
+
+    def _counted_part(self, path: bytes) -> bytes:
+        """Return the deepest path at or above this one whose descendants are counted."""
+        depth = self._counted_depth
+        if not depth or len(path) <= 2 * depth:
+            return path
+        parts = path.split(b"/", depth + 1)
+        return path if len(parts) <= depth + 1 else path[: -len(parts[-1]) - 1]
+
+    # Quotas.
+
+    def limit(self, path: bytes, is_limited: bool) -> None:  # noqa: FBT001 - an undo log calls it
+        """Note that a path has a quota, or has none any more."""
+        if (path in self.quotas) == is_limited:
+            return
+        if is_limited:
+            self.quotas.add(path)
+            insort(self._quota_lengths, len(path))
+        else:
+            self.quotas.remove(path)
+            del self._quota_lengths[bisect_left(self._quota_lengths, len(path))]
+        store = self.store
+        if isinstance(store, UndoLog):
+            store.keep(self.limit, path, not is_limited)
+
+    def nearest_quota(self, path: bytes) -> bytes | None:
+        """Return the deepest path at or above this one that has a quota.
+
+        Only ancestors of the length of such a path are looked at, so depth costs nothing.
+        """
+        lengths, end = self._quota_lengths, len(path)
+        while shorter := bisect_right(lengths, end):
+            length = lengths[shorter - 1]
+            if length == end:
+                if path[:end] in self.quotas:
+                    return path[:end]
+                length -= 1
+            end = path.rfind(b"/", 0, length + 1)
+        return None
 
     # What a multi needs.
 
     def begin(self) -> Savepoint:
         """Make all changes from now on revocable; the result is for `commit` or `roll_back`."""
-        assert not self.new_children, "what was before a multi is not revoked"
+        assert not self.unsettled, "what was before a multi is not revoked"
         assert not self.usage, "the same"
         self._enter_grandchildren()
         store = self.store
         log = UndoLog(store)
         self.store = log
         counts = (self.node_count, self.ephemeral_count, self.data_bytes, self.sum)
-        return store, log, counts, dict(self._deeper_changes), self.quotas
+        return store, log, counts, dict(self._deeper_changes)
 
     def commit(self, savepoint: Savepoint) -> None:
         """Let the changes since `begin` stand."""
@@ -300,10 +380,10 @@ class DataTree:
 
     def roll_back(self, savepoint: Savepoint) -> None:
         """Undo the changes since `begin`."""
-        self.store, log, counts, self._deeper_changes, self.quotas = savepoint
+        self.store, log, counts, self._deeper_changes = savepoint
         log.roll_back()
         self.usage = {}
-        self._grandchildren = 0
+        self._grandchildren = self.unsettled = self._deaths = 0
         self.node_count, self.ephemeral_count, self.data_bytes, self.sum = counts
 
     # Rows.
@@ -355,7 +435,7 @@ class DataTree:
 
     def _enter_grandchildren(self) -> None:
         if self._grandchildren:
-            changes, grandparent = self._deeper_changes, self._grandparent
+            changes, grandparent = self._deeper_changes, self._counted_part(self._grandparent)
             changes[grandparent] = changes.get(grandparent, 0) + self._grandchildren
             self._grandchildren = 0
 

@@ -40,9 +40,9 @@ class AppliedState:
         if last_zxid is None or machine.zxid + operations_in(payload) <= last_zxid:
             machine.apply(payload, SILENCE)
             return
-        for operation in _one_by_one(payload):
+        for number, operation in enumerate(_one_by_one(payload)):
             if machine.zxid < last_zxid:
-                machine.apply(operation, SILENCE)
+                machine.apply(operation, SILENCE, goes_on=number > 0)
 
     def apply_log(self, log: DurableLog, last: int) -> None:
         """Apply what a log holds, up to an entry."""

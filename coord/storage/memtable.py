@@ -1,10 +1,11 @@
 """What lies in memory above LMDB: memtables with the changes, and a bounded cache of what was read.
 
 Nodes and rows share one space of keys here: a path begins with `/` (47), a row's key with the
-number of its table (0 to 5).
+number of its table (0 to 7).
 """
 
 from bisect import bisect_left, insort
+from collections.abc import Iterator
 from enum import Enum
 from typing import Final
 
@@ -70,6 +71,12 @@ class SortedKeys:
             if end < len(piece):
                 break
         return found
+
+    def onward(self, least: bytes) -> Iterator[bytes]:
+        """Go through the keys from this one on; none is added meanwhile."""
+        for at in range(bisect_left(self._lasts, least), len(self._pieces)):
+            piece = self._pieces[at]
+            yield from piece[bisect_left(piece, least) :]
 
 
 class Memtable:
@@ -149,6 +156,15 @@ class Memtable:
     def rows_changed(self, table: Table, prefix: bytes) -> list[bytes]:
         """Return the changed rows of a table whose keys begin so, sorted."""
         return self._rows[table].beginning(prefix)
+
+    def rows_onward(
+        self, table: Table, prefix: bytes, least: bytes
+    ) -> Iterator[tuple[bytes, bytes | None]]:
+        """Go through those rows from one on, one by one, with their values."""
+        for row in self._rows[table].onward(least):
+            if not row.startswith(prefix):
+                return
+            yield row, self.records[row]
 
     def _name(self) -> None:
         """Enter the paths of the last changes under their parents."""

@@ -17,7 +17,6 @@ Rules
 """
 
 from collections.abc import Generator, Iterator
-from heapq import merge
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +24,7 @@ import lmdb
 
 from coord.consensus.log import LogPosition
 from coord.state.paths import last_slash
+from coord.state.record import children_of
 from coord.state.store import PATH_KEY, Store, Table
 from coord.storage.checksum import verified
 from coord.storage.environment import DATA, FOLDER_MODE, Environment
@@ -43,6 +43,7 @@ from coord.storage.tree_file import (
     TreeFile,
     record_behind_name,
     shown,
+    stored_children,
     stored_names,
     stored_rows,
     verified_row,
@@ -57,6 +58,8 @@ CACHE_BYTES: Final = 16 << 20
 
 _CHECKSUM_SPACE: Final = 4  # what stands before the key in the value of the PATH_KEY row
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
+_Rows = Iterator[tuple[bytes, bytes | None]]
+"""Rows in the order of their keys; None for one that was deleted."""
 
 
 class TreeStore(Store):
@@ -206,6 +209,34 @@ class TreeStore(Store):
         view, changed = self._view.hold(), dict(self._names_changed(path))
         return StoredListing(view, self._names(view, path, changed))
 
+    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
+        """Go through the records at and below a path, as they are at the first step."""
+        top, below = self.get(path), path + b"/"
+        newer, older = dict(self._active.records), self._frozen_records
+        view = self._view.hold()
+        # A node in LMDB that has not changed since has all its ancestors there.
+        levels = [stored_children(view, self._scrub, self._file, self._keys, path)]
+        try:
+            yield top
+            for each, record in newer.items():
+                yield record if each.startswith(below) else None
+            for each, record in older.items():
+                yield record if each.startswith(below) and each not in newer else None
+            while levels:
+                child = next(levels[-1], None)
+                if child is None:
+                    levels.pop()
+                    yield None
+                    continue
+                each, stored = child
+                yield None if each in newer or each in older else stored
+                if children_of(stored):
+                    levels.append(stored_children(view, self._scrub, self._file, self._keys, each))
+        finally:
+            for level in levels:
+                level.close()
+            view.release()
+
     def row_listing(self, table: Table, prefix: bytes) -> StoredListing:
         """Return the values of the rows that begin so, as they are now, to be taken over time."""
         start = TABLE_PREFIXES[table] + prefix
@@ -238,17 +269,22 @@ class TreeStore(Store):
         if not self._active.change_row(table, row, None):
             self._cache.forget(row)
 
-    def rows(self, table: Table, prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def rows(
+        self, table: Table, prefix: bytes = b"", least: bytes = b""
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Go through the rows whose keys begin with the prefix, in the order of their keys.
 
         Nothing is put, deleted or finished while the iterator is in use.
         """
         start = TABLE_PREFIXES[table] + prefix
-        changed = self._rows_changed(table, start)
-        stored = _but(changed, stored_rows(self._view, self._scrub, self._file, start))
-        newer = ((row, value) for row, value in sorted(changed.items()) if value is not None)
-        for row, value in merge(stored, newer):
-            yield row[1:], value
+        first = TABLE_PREFIXES[table] + max(prefix, least)
+        found: _Rows = stored_rows(self._view, self._scrub, self._file, start, first)
+        for memtable in (self._frozen, self._active):
+            if memtable is not None:
+                found = _overlaid(found, memtable.rows_onward(table, start, first))
+        for row, value in found:
+            if value is not None:
+                yield row[1:], value
 
     def freeze(self, point: LogPosition, configuration: bytes) -> Flush:
         """Begin to flush all changes so far: they are the state after the entry at `point`.
@@ -415,13 +451,15 @@ class TreeStore(Store):
                 yield newer
 
 
-def _but(
-    changed: dict[bytes, bytes | None], stored: Iterator[tuple[bytes, bytes]]
-) -> Iterator[tuple[bytes, bytes]]:
-    """Go through the rows that have not changed, one by one.
-
-    No generator expression: compiled, it makes a list first, here of a million rows.
-    """
-    for item in stored:
-        if item[0] not in changed:
-            yield item
+def _overlaid(older: _Rows, newer: _Rows) -> _Rows:
+    """Merge rows one by one; where both have a key, the newer value counts."""
+    new = next(newer, None)
+    for old in older:
+        while new is not None and new[0] < old[0]:
+            yield new
+            new = next(newer, None)
+        if new is None or new[0] != old[0]:
+            yield old
+    if new is not None:
+        yield new
+        yield from newer

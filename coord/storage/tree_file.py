@@ -277,12 +277,30 @@ def stored_names(
                 yield name
 
 
+def stored_children(
+    view: SharedTransaction, scrub: Scrub | None, file: TreeFile, keys: PathKeys, path: bytes
+) -> Generator[tuple[bytes, bytes], None, None]:
+    """Go through the paths and records that LMDB has right below a node other than the root."""
+    start = keys.prefix_below(path)[:TAG_AT]
+    with _finding_damage(), view.transaction.cursor(db=file.nodes) as cursor:
+        for key, stored in _items_from(scrub, b"nodes", cursor, start):
+            if not key.startswith(start):
+                return
+            value = verified(key, stored)
+            if value is None:
+                raise DamagedTree(f"a child of {shown(path)} is damaged")
+            if key[TAG_AT]:
+                yield path + b"/" + name_in(value), record_behind_name(value)
+            else:
+                yield path + b"/" + key[PREFIX_BYTES:], value
+
+
 def stored_rows(
-    view: SharedTransaction, scrub: Scrub | None, file: TreeFile, start: bytes
+    view: SharedTransaction, scrub: Scrub | None, file: TreeFile, start: bytes, least: bytes = b""
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Go through the rows in LMDB that begin so."""
+    """Go through the rows in LMDB that begin so, but for those below `least`."""
     with _finding_damage(), view.transaction.cursor(db=file.rows) as cursor:
-        for row, stored in _items_from(scrub, b"rows", cursor, start):
+        for row, stored in _items_from(scrub, b"rows", cursor, max(start, least)):
             if not row.startswith(start):
                 return
             yield row, verified_row(row, stored)

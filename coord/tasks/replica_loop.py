@@ -145,6 +145,8 @@ class ReplicaLoop:
         """Whether the log has something to write, and can."""
         if not self._unwritten or self._is_held or self._checkpointer.overloaded:
             return False
+        if self._replica.is_behind:
+            return False
         # One whose write counts may still have to tell of it, or of another job.
         return not all(writer.busy for writer in self._writers)
 

@@ -73,6 +73,9 @@ class RecordingAudience(Audience):
     def ended(self, session_id: int) -> None:
         self.heard.append(("ended", session_id))
 
+    def swept(self, session_id: int) -> None:
+        self.heard.append(("swept", session_id))
+
     def session_attached(self, session_id: int, attachment: int) -> None:
         self.heard.append(("attached", session_id, attachment))
 

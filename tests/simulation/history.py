@@ -20,6 +20,7 @@
     timeout to come back, or as long as the pause was, if that was shorter.
 34. A change of the ensemble that was answered is in force: who joined is told of, who left is not.
 35. No member takes itself for one that was removed.
+36. The reply to closeSession shows a state without the session's ephemeral nodes.
 """
 
 from typing import Any
@@ -31,6 +32,7 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch, sessions
 from coord.operations.sessions import AttachRequest, ExpireRequest, Internal, UpgradeRequest
+from coord.state.rows import ephemeral_key
 from coord.state.sessions import BARRED, LOCAL_IDS
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
@@ -68,6 +70,8 @@ class Request:
     """Writes: the outcome, as the model has it."""
     result: bytes = b""
     """Writes: the body of the reply, as the model has it."""
+    closes: int = 0
+    """closeSession: the session that it was applied for."""
 
     @property
     def is_write(self) -> bool:
@@ -101,6 +105,12 @@ class ObservedHistory:
         """Those that expired: when that was applied first anywhere."""
         self.held_until_us: dict[int, int] = {}
         """By session: until when it may not expire, by what its client was told."""
+        self.ending: dict[int, bool] = {}
+        """Those that are over and have ephemeral nodes left: whether some were deleted."""
+        self._swept_zxids: dict[int, int] = {}
+        """When the last one was deleted, for those that were among them."""
+        self._deleted = 0
+        """Ephemeral nodes that this entry has deleted."""
         self._world = world
         self._origins: dict[int, tuple[int, int]] = {}
         self._last_session = 0
@@ -122,7 +132,7 @@ class ObservedHistory:
         if entry.kind != EntryKind.OPERATIONS:
             return
         payload, model = entry.payload, self.model
-        model.time_ms = batch.time_of(payload)
+        model.time_ms, self._deleted = batch.time_of(payload), 0
         for bundle in batch.bundles_of(payload):
             n, end = bundle.first, bundle.at
             while end < bundle.end:
@@ -167,6 +177,8 @@ class ObservedHistory:
         write.zxid = self.model.zxid
         self._met(20)
         known = self.sessions.get(session)
+        if opcode == OpCode.CLOSE_SESSION:
+            write.closes = session
         if known is None and attachment:
             write.error = SESSION_EXPIRED
         elif known is not None and known[0] != attachment:
@@ -174,7 +186,7 @@ class ObservedHistory:
             self._world.counts["write refused under an old attachment"] += 1
         elif opcode == OpCode.CLOSE_SESSION:
             del self.sessions[session]
-            self.model.end_session(session)
+            self._sweep(session)
         else:
             outcome = self.model.apply(write.opcode, write.record, session, sent.who)
             write.error, write.result = outcome
@@ -186,6 +198,11 @@ class ObservedHistory:
             self._expire(jute.decode(ExpireRequest, payload, at)[0])
         elif opcode == Internal.UPGRADE:
             self._upgrade(jute.decode(UpgradeRequest, payload, at)[0])
+        elif opcode == Internal.SWEEP:
+            session = jute.decode(sessions.SweepRequest, payload, at)[0].session_id
+            if session in self.ending:
+                self._world.counts["sweep"] += 1
+                self._sweep(session)
         else:
             reap = jute.decode(sessions.ReapRequest, payload, at)[0]
             self._world.counts["reap"] += 1
@@ -227,7 +244,22 @@ class ObservedHistory:
         self.ended_us[session] = now_us
         self._check_expiry(session)
         del self.sessions[session]
-        self.model.end_session(session)
+        self._sweep(session)
+
+    def _sweep(self, session: int) -> None:
+        """Delete as many ephemeral nodes of a session that is over as the budget allows."""
+        budget, was_ending = self._world.plan.budget, session in self.ending
+        is_begun = self.ending.pop(session, False)
+        room = budget.entry if is_begun else budget.session
+        room = room if self._deleted < budget.entry else 0
+        paths = self.model.ephemerals(session)
+        paths.sort(key=lambda path: ephemeral_key(session, path.encode()))
+        self.model.end_session(session, paths[:room])
+        self._deleted += len(paths[:room])
+        if len(paths) > room:
+            self.ending[session] = is_begun or room > 0
+        elif was_ending:
+            self._swept_zxids[session] = self.model.zxid
 
     def _check_expiry(self, session: int) -> None:
         held_until_us = self.held_until_us.get(session)
@@ -267,7 +299,11 @@ class ObservedHistory:
             return  # it may have ended without a write
         require(request.zxid > 0, "21: a write is answered that was never applied")
         told = (zxid, error, body)
-        expected = (request.zxid, request.error, request.result)
+        require(request.closes not in self.ending, "36: a session is closed, and has znodes")
+        swept_zxid = self._swept_zxids.get(request.closes, 0)
+        if swept_zxid > request.zxid:
+            self._world.counts["close answered after a sweep"] += 1
+        expected = (max(request.zxid, swept_zxid), request.error, request.result)
         if told != expected:
             raise Violation(f"21: {request} was answered with {told}, not {expected}")
         require(zxid > request.floor, "22: a write is older than what was seen before it")

@@ -62,6 +62,8 @@ class Life:
                 tick_ms=plan.tick_ms,
                 addresses=self._whereabouts() if plan.faults.change else None,
                 local_sessions="upgrade" if plan.has_local_sessions else "off",
+                budget=plan.budget,
+                busy_ms=plan.busy_ms,
             ),
             self._recovered(image),
             self.stock,
@@ -199,7 +201,9 @@ class Life:
         self._write()
         self.stock.keep(self._handed_out, self._stored)
         host.world.invariants.observe(self, host.world.timeline.now)
-        if replica.awaits_more_writes:
+        if replica.is_behind:
+            host.world.counts["entries left for the next round"] += 1
+        if replica.awaits_more_writes or replica.can_go_on:
             host.wake_after(GATHER_US)
 
     def persist(self, persists: tuple[Persist, ...]) -> None:
@@ -249,7 +253,8 @@ class Life:
                     self.pipes[number].flush()
 
     def _write(self) -> None:
-        if not self._unwritten or self._under_way >= self.host.world.plan.writes_at_once:
+        is_busy = self._under_way >= self.host.world.plan.writes_at_once or self.replica.is_behind
+        if not self._unwritten or is_busy:
             return
         holds = any(p.snapshot or p.truncate_after is not None for p in self._unwritten)
         if self._under_way and (holds or self._is_held):

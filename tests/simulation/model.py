@@ -168,8 +168,12 @@ class Model:
         self._settle()
         return outcome
 
-    def end_session(self, session: int) -> None:
-        for path in sorted(path for path, node in self.nodes.items() if node.owner == session):
+    def ephemerals(self, session: int) -> list[str]:
+        return [path for path, node in self.nodes.items() if node.owner == session]
+
+    def end_session(self, session: int, only: list[str] | None = None) -> None:
+        """Delete its ephemeral nodes, or `only` some of them."""
+        for path in sorted(self.ephemerals(session) if only is None else only):
             self._remove(path)
         self._settle()
 

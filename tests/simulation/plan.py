@@ -6,10 +6,14 @@ from collections.abc import Sequence
 import attrs
 
 from coord.consensus.settings import Limits
+from coord.operations.slices import BUDGET, Budget
 from coord.quorums import Counting, QuorumError, parse
 
 SMALL = Limits(message=1500, window=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000)
 """So small that every bound is met in a run of seconds."""
+
+TINY = Budget(session=2, entry=1, counted=2)
+"""So small that the end of most sessions takes several entries."""
 
 SIZES = (1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7)
 """Voters; the common ones come often."""
@@ -142,6 +146,9 @@ class Plan:
     """New sessions are those of one replica, until they create an ephemeral znode."""
     writes_at_once: int = 1
     """Of the log, that may be under way."""
+    budget: Budget = BUDGET
+    busy_ms: int = 10
+    """No time passes in a round: with 0 each applies one entry."""
 
     @property
     def is_fast(self) -> bool:
@@ -193,6 +200,7 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
     changing, linking, local, writing = (
         random.Random(f"{what} {seed}") for what in ("changes", "links", "local sessions", "writes")
     )
+    slicing = random.Random(f"slices {seed}")
     voters, observers = rng.choice(SIZES), int(rng.random() < 0.15)
     quorums = draw_quorums(rng, range(1, voters + 1))
     if may_be_fast:
@@ -220,4 +228,6 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
         ),
         has_local_sessions=local.random() < 0.2,
         writes_at_once=writing.choice((1, 1, 4)),
+        budget=slicing.choice((TINY, TINY, BUDGET)),
+        busy_ms=slicing.choice((0, 10)),
     )

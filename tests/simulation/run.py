@@ -81,7 +81,7 @@ class Run:
 
     def _only_living_sessions(self) -> bool:
         living = {client.session for client in self.world.clients if not client.is_dead}
-        return set(self.world.history.sessions) <= living
+        return set(self.world.history.sessions) <= living and not self.world.history.ending
 
     def _is_settled(self) -> bool:
         """Every member counts with the disk that it has, and nobody else is there."""

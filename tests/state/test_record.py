@@ -52,7 +52,7 @@ def test_many_births_are_as_one_after_the_other(cversion):
 def test_counting_goes_on_beyond_32_bits():
     parent = record(cversion=INT_MAX)
     assert znode.stat_of(znode.with_children_created(parent, b"/a", 50, 1)[0]).cversion == INT_MIN
-    assert znode.stat_of(znode.with_child_deleted(parent, b"/a", 50)[0]).cversion == INT_MIN
+    assert znode.stat_of(znode.with_children_deleted(parent, b"/a", 50, 1)[0]).cversion == INT_MIN
     old = record()
     at = znode.CREATES_AT
     many = sealed(b"/a", old[4:at] + (2**31 - 1).to_bytes(8) + old[at + 8 :])
@@ -76,7 +76,7 @@ def test_every_change_leaves_an_intact_record(data, version, zxid, acl):
     for new in (
         znode.with_data(old, b"/a", buffer(data), zxid, zxid)[0],
         znode.with_children_created(old, b"/a", zxid, 1)[0],
-        znode.with_child_deleted(old, b"/a", zxid)[0],
+        znode.with_children_deleted(old, b"/a", zxid, 1)[0],
         znode.with_acl(old, b"/a", acl),
     ):
         assert znode.is_intact(b"/a", new)

@@ -33,6 +33,7 @@ def delete(tree: DataTree, path: bytes) -> None:
     tree.zxid += 1
     parent = parent_of(path)
     tree.delete(path, tree.store.get(path), (parent, tree.store.get(parent)))
+    tree.settle()
 
 
 def damaged(stored: bytes) -> Iterator[bytes]:

@@ -82,10 +82,11 @@ class Stores(RuleBasedStateMachine):
             for store in (self.tree, self.model):
                 store.delete_row(table, keys[choice % len(keys)])
 
-    @rule(table=TABLES, key=KEYS)
-    def read_rows(self, table, key):
+    @rule(table=TABLES, key=KEYS, least=KEYS)
+    def read_rows(self, table, key, least):
         assert self.tree.row(table, key) == self.model.row(table, key)
         assert list(self.tree.rows(table, key)) == list(self.model.rows(table, key))
+        assert list(self.tree.rows(table, key, least)) == list(self.model.rows(table, key, least))
         listing = self.tree.row_listing(table, key)
         assert sorted(listing.take(1000)) == sorted(v for _, v in self.model.rows(table, key))
         listing.close()

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.consensus.log import LogPosition
+from coord.state.record import STAT
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
 from coord.storage.flush import FlushLimits
@@ -197,3 +198,30 @@ def test_damage_that_lmdb_finds_is_a_damaged_tree(tree, open_tree, tmp_path, mar
     file.write_bytes(pages)
     with pytest.raises(DamagedTree, match="the tree is damaged"):
         read(tree)
+
+
+def test_a_subtree_is_that_of_its_first_step_wherever_its_records_lie(tree):
+    def record(number: int, children: int = 0) -> bytes:
+        return STAT.pack(number, 0, 0, 0, 0, 0, 0, 0, 0, children, 0)
+
+    long = b"/a/" + b"x" * 600
+    plant(tree)
+    for number, path in enumerate((b"/a", b"/ab", b"/a/b", b"/a/b/c", b"/a/d", long, long + b"/e")):
+        tree.put(path, record(number, children=path in (b"/a", b"/a/b", long)))
+    flush_all(tree, 1)
+    tree.put(b"/a/b", record(10, children=2))
+    tree.put(b"/a/b/f", record(11))
+    tree.put(b"/a/g", record(12))
+    flush = begin_flush(tree, 2)
+    tree.delete(b"/a/d")
+    tree.put(b"/a/g", record(20))
+    tree.put(b"/ab/h", record(21))
+    records = tree.subtree(b"/a")
+    found = [next(records)]
+    flush.write()
+    tree.finish(flush)
+    tree.delete(b"/a/b/c")
+    tree.put(b"/a/i", record(30))
+    flush_all(tree, 3)
+    found += filter(None, records)
+    assert sorted(STAT.unpack(each)[0] for each in found) == [0, 3, 5, 6, 10, 11, 20]

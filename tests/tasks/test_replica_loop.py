@@ -15,7 +15,7 @@ class GatheringReplica:
     """Awaits more writes until its fourth round."""
 
     applied = None
-    can_go_on = False
+    can_go_on = is_behind = False
     configuration = b""
     idleness = SimpleNamespace(is_idle=False, expects_input=True)
 

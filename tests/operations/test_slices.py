@@ -1,0 +1,364 @@
+"""No entry does much more than it names: the work is counted in calls of the store."""
+
+from collections import Counter
+
+import attrs
+import pytest
+
+from coord import jute
+from coord.consensus.configuration import Configuration
+from coord.operations import batch
+from coord.operations.machine import StateMachine
+from coord.operations.multi import CHANGED_BYTES_MAX
+from coord.operations.refounding import refound
+from coord.operations.sessions import AttachRequest, CountedRequest, Internal, SweepRequest
+from coord.operations.slices import BUDGET, SLICE_PATHS, Budget
+from coord.state.genesis import EIGHTH_RULES
+from coord.state.reaping import ROWS_MAX
+from coord.state.store import Table
+from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
+from coord.wire.errors import SessionExpired
+from coord.wire.multi import MultiOperation, MultiRequest
+from coord.wire.numbers import OpCode
+from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
+from tests.operations.shell import MachineShell, read
+from tests.state.trees import check
+
+SMALL = Budget(session=10, entry=4, counted=10)
+OLDER = attrs.evolve(SETTINGS, format_level=EIGHTH_RULES - 1)
+QUOTA = "/zookeeper/quota/a"
+LIMITS, STATS = f"{QUOTA}/zookeeper_limits", f"{QUOTA}/zookeeper_stats"
+
+
+class TalliedStore(StrictStore):
+    """Counts the nodes and rows that are read and written."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.calls: Counter[str] = Counter()
+        for name in ("get", "put", "delete", "row", "put_row", "delete_row"):
+            setattr(self, name, self._tallied(name, getattr(self, name)))
+
+    def _tallied(self, name, method):
+        def tallied(*arguments):
+            self.calls[name] += 1
+            return method(*arguments)
+
+        return tallied
+
+    def rows(self, *arguments):
+        for row in super().rows(*arguments):
+            self.calls["rows"] += 1
+            yield row
+
+
+class SlicingShell(MachineShell):
+    """One whose entries hold many operations, and that sweeps and counts as a leader when told."""
+
+    def __init__(self, budget: Budget = SMALL, settings=SETTINGS) -> None:
+        super().__init__(settings)
+        self.budget, self.store, self.connections = budget, TalliedStore(), {}
+        self.server.n = 0
+        self.restart()
+        self.machine.configure(configuration(settings), TIME_MS)
+        self.connection(1)
+
+    def restart(self) -> None:
+        self.machine = self.server.machine = StateMachine(self.store, budget=self.budget)
+
+    def operation(self, command: str) -> bytes:
+        number, colon, rest = command.partition(": ")
+        parts = [part.split() for part in (rest if colon else command).split(" + ")]
+        made = [read(verb, words)[:2] for verb, *words in parts]
+        multi = OpCode.MULTI, MultiRequest(tuple(MultiOperation(*each) for each in made))
+        opcode, request = made[0] if len(made) == 1 else multi
+        return self.connection(int(number) if colon else 1).operation(opcode, jute.encode(request))
+
+    def entry(self, commands) -> int:
+        """Apply them as one entry; return its work."""
+        operations = [self.operation(command) for command in commands]
+        bundle = batch.encode_bundle(1, 1, self.server.n + 1, operations)
+        self.server.n += len(operations)
+        self.server.audience = RecordingAudience()
+        self.store.calls.clear()
+        self.machine.apply(batch.encode_entry(TIME_MS, [bundle]), self.server.audience)
+        return self.store.calls.total()
+
+    def sweep(self, session_id: int) -> list[str]:
+        """Return what one SWEEP has deleted."""
+        self.server.internal(Internal.SWEEP, SweepRequest(session_id))
+        return self.deleted()
+
+    def deleted(self) -> list[str]:
+        return [each[2] for each in self.server.audience.heard if each[:2] == ("changed", 2)]
+
+    def count(self, counting=None) -> None:
+        for fields in counting or self.machine.counting():
+            if fields is not None:
+                self.server.internal(Internal.COUNTED, CountedRequest(*fields))
+
+    def descendants(self, path: str) -> int:
+        opcode, request, _ = read("count", [path])
+        body = self.connection(1).ask_bytes(opcode, jute.encode(request))
+        while not isinstance(body, bytes):
+            try:
+                next(body)
+            except StopIteration as done:
+                body = b"".join(done.value)
+        return int.from_bytes(body)
+
+
+def owning(count: int, *arguments) -> SlicingShell:
+    shell = SlicingShell(*arguments)
+    shell.entry(["create /a", *(f"create:1 /a/{n}" for n in range(count))])
+    return shell
+
+
+# The end of a session.
+
+
+def test_a_session_with_few_ephemeral_nodes_ends_in_one_step():
+    shell = owning(BUDGET.session, BUDGET)
+    shell.run("close")
+    assert len(shell.deleted()) == BUDGET.session
+    assert not shell.machine.ending
+
+
+@pytest.mark.parametrize("ending", ["close", "expire 1"])
+def test_one_with_many_ends_at_once_and_they_go_in_slices_also_across_restarts(ending):
+    shell = owning(25)
+    owner = shell.connection(1)
+    shell.run(ending)
+    slices = [shell.deleted()]
+    assert shell.run("create:1 /a/late") == "-112"
+    with pytest.raises(SessionExpired):
+        shell.server.attach(AttachRequest(owner.session_id, owner.password, 4000))
+    while shell.machine.ending:
+        assert ("swept", 1) not in shell.server.audience.heard
+        shell.restart()
+        slices.append(shell.sweep(1))
+    assert shell.server.audience.heard[-2] == ("swept", 1)
+    assert [len(each) for each in slices] == [10, 4, 4, 4, 3]
+    assert {path for each in slices for path in each} == {f"/a/{n}" for n in range(25)}
+    assert shell.sweep(1) == []
+    assert not list(shell.store.rows(Table.ENDING))
+    check(DataTree(shell.store))
+
+
+def test_the_work_of_a_slice_does_not_grow_with_the_session():
+    def most(count: int) -> int:
+        shell = owning(count)
+        works = [shell.entry(["close"])]
+        while shell.machine.ending:
+            shell.store.calls.clear()
+            shell.sweep(1)
+            works.append(shell.store.calls.total())
+        return max(works)
+
+    assert most(500) == most(50)
+
+
+def test_what_others_made_in_the_place_of_its_nodes_is_not_swept():
+    shell = owning(25)
+    shell.run("close")
+    for name in shell.run("2: ls /a").split():
+        shell.run(f"2: delete /a/{name}; 2: create:1 /a/{name}")
+    assert shell.sweep(1) == []
+    assert not shell.machine.ending
+    assert shell.machine.ephemeral_count == 15
+
+
+def test_large_ephemeral_nodes_count_as_several():
+    shell = SlicingShell()
+    shell.entry(f"create:1 /{n} {'x' * 70_000}" for n in range(5))
+    shell.run("close")
+    assert len(shell.deleted()) == 2
+
+
+def test_of_many_sessions_that_end_in_one_entry_each_loses_all_its_nodes_in_one_step():
+    shell = SlicingShell()
+    shell.entry(f"{who}: create:1 /{who}-{n}" for who in (1, 2, 3) for n in range(8))
+    shell.entry(f"{who}: close" for who in (1, 2, 3, 4))
+    assert len(shell.deleted()) == 8
+    assert list(shell.machine.ending) == [2, 3]
+    assert [len(shell.sweep(who)) for who in (2, 3)] == [8, 8]
+
+
+def test_by_the_older_rules_all_is_one_step():
+    shell = owning(25, SMALL, OLDER)
+    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
+    assert shell.run(f"get {STATS}") == "count=26,bytes=26"
+    shell.run("close")
+    assert len(shell.deleted()) == 25
+
+
+def test_a_restore_finishes_what_was_under_way():
+    shell = owning(25)
+    shell.entry(f"create /a/p{n}" for n in range(25))
+    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}; close")
+    refound(shell.store, Configuration.decode(configuration()), TIME_MS)
+    shell.restart()
+    assert shell.run(f"get {STATS}") == "count=26,bytes=26"
+    assert not shell.machine.ending
+    assert shell.machine.counting() is None
+    check(DataTree(shell.store))
+
+
+# Quotas.
+
+
+def test_a_quota_over_many_znodes_limits_their_number_at_once_and_their_bytes_when_counted():
+    shell = owning(3000)
+    limits = "countHardLimit=3002,byteHardLimit=3005"
+    assert shell.entry([f"create {QUOTA}", f"create {LIMITS} {limits}", f"create {STATS}"]) < 100
+    assert shell.run("create /a/last") == "/a/last"
+    assert shell.run("create /a/more") == "-125"
+    shell.restart()
+    counting = shell.machine.counting()
+    assert next(counting) is None
+    shell.run("delete /a/0; delete /a/2999; set /a/1 xyz; set /a/2998 xyz; create /a/new x")
+    shell.count(counting)
+    assert shell.run(f"get {STATS}") == "count=3001,bytes=3005"
+    assert shell.run("set /a/2 xy") == "-125"
+    assert shell.machine.counting() is None
+    assert shell.machine.digest == recompute_digest(shell.store)
+
+
+@pytest.mark.parametrize("again", ["", f"; delete {STATS}; create {STATS}"])
+def test_what_two_leaders_have_counted_is_added_once_and_to_the_same_quota_alone(again):
+    shell = owning(30)
+    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
+    late = list(shell.machine.counting())
+    shell.run("set /a/0 xyz" + again)
+    shell.count(late if again else None)
+    shell.count(None if again else late)
+    assert shell.run(f"get {STATS}") == "count=31,bytes=33"
+
+
+def test_counting_is_given_up_when_the_quota_goes():
+    shell = owning(3000)
+    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
+    counting = shell.machine.counting()
+    next(counting)
+    shell.run(f"delete {LIMITS}; delete {STATS}")
+    shell.count([next(counting)])
+    assert shell.machine.counting() is None
+
+
+def test_quotas_that_are_set_and_removed_in_one_entry_share_its_budget():
+    def work(count: int) -> int:
+        shell = owning(count, BUDGET)
+        shell.run(f"create {QUOTA}; create {LIMITS}")
+        return shell.entry([f"create {STATS}", f"delete {STATS}"] * 100)
+
+    assert work(1500) < work(0) + 2 * BUDGET.counted
+
+
+def test_limits_of_a_megabyte_are_read_in_linear_time():
+    for settings in (SETTINGS, OLDER):
+        shell = owning(0, SMALL, settings)
+        shell.run(f"create {QUOTA}; create {LIMITS} countHardLimit=1,{'x' * 10**6}; create {STATS}")
+        assert shell.run("create /a/b") == "-125"
+
+
+# Depth.
+
+
+def nested(depth: int, settings=SETTINGS) -> tuple[SlicingShell, str]:
+    shell = SlicingShell(SMALL, settings)
+    shell.entry(f"create {'/a' * level}" for level in range(1, depth + 1))
+    return shell, "/a" * depth
+
+
+def test_writes_below_a_thousand_levels_do_as_much_as_below_twenty():
+    def works(depth: int) -> list[int]:
+        shell, bottom = nested(depth)
+        shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
+        return [shell.entry([f"{verb} {bottom}/b"]) for verb in ("create", "delete")]
+
+    assert works(1000) == works(20)
+
+
+class LookedAt(set):
+    looks = 0
+
+    def __contains__(self, path) -> bool:
+        self.looks += 1
+        return super().__contains__(path)
+
+
+def test_the_nearest_quota_is_found_without_a_look_at_each_ancestor():
+    tree, deep = DataTree(StrictStore()), b"/a" * 1000
+    limited = (b"/a", b"/b", b"/a/a/a", b"/a/a/ab", b"/a" * 500, b"/c" * 2000)
+    for path in limited:
+        tree.limit(path, is_limited=True)
+    for path in (deep, b"/b" + deep, b"/", b"/a", b"/ab", b"/a/a", b"/a/a/ab/c", b"/a/a/abc"):
+        above = [each for each in limited if (path + b"/").startswith(each + b"/")]
+        assert tree.nearest_quota(path) == max(above, key=len, default=None)
+    tree.quotas = LookedAt(tree.quotas)
+    assert tree.nearest_quota(b"/d" + deep) is None
+    assert tree.quotas.looks <= len(limited)
+
+
+@pytest.mark.parametrize("children", [3, 3 * SLICE_PATHS])
+def test_descendants_are_right_at_each_depth_also_in_a_tree_of_older_rules(children):
+    depth = COUNTED_DEPTH + 5
+    shell, bottom = nested(depth, OLDER)
+    shell.machine.configure(configuration(), TIME_MS)
+    shell.restart()
+    shell.entry(f"create {bottom}/{n}" for n in range(children))
+    found = [shell.descendants("/a" * level) for level in range(1, depth + 1)]
+    assert found == [children + below for below in reversed(range(depth))]
+    shell.entry(f"delete {bottom}/{n}" for n in range(children))
+    shell.entry(f"delete {'/a' * level}" for level in range(depth, 0, -1))
+    assert not list(shell.store.rows(Table.DESCENDANTS))
+
+
+def test_a_quota_far_down_is_counted_too():
+    shell, bottom = nested(COUNTED_DEPTH + 1)
+    shell.entry(f"create {bottom}/{n}" for n in range(30))
+    shell.entry(f"create /zookeeper/quota{bottom[:end]}" for end in range(2, len(bottom) + 1, 2))
+    shell.run(f"create /zookeeper/quota{bottom}/zookeeper_stats")
+    shell.count()
+    assert shell.run(f"get /zookeeper/quota{bottom}/zookeeper_stats") == "count=31,bytes=31"
+
+
+# Others.
+
+
+@pytest.mark.parametrize("is_multi", [False, True])
+def test_a_parent_is_written_once_for_all_creates_and_deletes_in_a_row(is_multi):
+    """It may have a megabyte of data."""
+    shell = owning(100)
+    commands = [each for n in range(100) for each in (f"delete /a/{n}", "create:2 /a/s")]
+    shell.entry([" + ".join(commands)] if is_multi else commands)
+    assert shell.store.calls["put"] == 100 + 1
+    assert shell.run("stat /a cversion,num_children") == "300 100"
+    assert shell.run("ls /a").split()[-1] == "s0000000199"
+
+
+def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole():
+    shell = owning(0)
+    count = CHANGED_BYTES_MAX // 10**6 + 2
+    shell.entry([f"create /a/0 {'x' * 10**6}"])
+    tree, record = DataTree(shell.store), shell.store.get(b"/a/0")
+    for n in range(1, count):  # all share one record
+        shell.run(f"create /a/{n}")
+        tree.store.put(b"/a/%d" % n, record)
+    answer = shell.run("multi " + " + ".join(f"delete /a/{n}" for n in range(count)))
+    assert answer.endswith("0 | 0 | -5")
+    assert shell.run("stat /a num_children") == str(count)
+
+
+def test_a_look_for_what_has_lived_too_long_passes_emptied_containers_by():
+    shell = SlicingShell()
+    for n in range(0, ROWS_MAX + 100, 100):
+        shell.entry(
+            each
+            for path in (f"/{m}" for m in range(n, n + 100))
+            for each in (f"container {path}", f"create {path}/a", f"delete {path}/a")
+        )
+    shell.run("ttl:5 /t 1000")
+    shell.store.calls.clear()
+    assert [each[0] for each in shell.machine.reapable(TIME_MS + 5000, 9, emptied=False)] == [b"/t"]
+    assert shell.store.calls.total() < 5

@@ -1,0 +1,141 @@
+"""Long steps in an ensemble: the leader finishes them, and everybody is served meanwhile."""
+
+from struct import pack
+
+import pytest
+
+from coord import jute
+from coord.operations.slices import Budget
+from coord.replica.clients import TOUCHED_BYTES_MAX
+from coord.state.record import data_of
+from coord.wire import requests as r
+from coord.wire.numbers import CreateFlag, OpCode
+from tests.replica.ensemble import ServedEnsemble
+from tests.replica.served import OPEN, Served
+
+SMALL = Budget(session=4, entry=2, counted=4)
+MANY = 100
+QUOTA = "/zookeeper/quota/a"
+
+
+def filled(*arguments, **plan):
+    """An ensemble, and a client of a follower that owns MANY znodes."""
+    ensemble = ServedEnsemble.led(*arguments, budget=SMALL, **plan)
+    owner = ensemble.client(ensemble.followers[0])
+    owner.create("/a")
+    for number in range(MANY):
+        owner.create(f"/a/{number}", b"abc", CreateFlag.EPHEMERAL)
+    ensemble.run(200)
+    assert len(owner.replies()) == MANY + 1
+    return ensemble, owner
+
+
+@pytest.mark.parametrize("quorums", ["majority", "simple L=2 R=2 F=3"])
+@pytest.mark.parametrize("is_leader_lost", [False, True])
+def test_a_close_is_answered_when_its_last_znode_is_gone_and_others_go_on(quorums, is_leader_lost):
+    ensemble, owner = filled(3, quorums)
+    machine, other = owner.served.clients.machine, ensemble.client(owner.served.id)
+    for number in range(MANY):
+        other.exists(f"/a/{number}", watch=True)
+    other.replies()
+    close = owner.send(OpCode.CLOSE_SESSION)
+    ensemble.until(lambda: machine.ephemeral_count < MANY)
+    write = other.create("/b")
+    ensemble.until(lambda: machine.store.get(b"/b") is not None)
+    assert machine.ephemeral_count > MANY * 3 // 4
+    if is_leader_lost:
+        ensemble.stop(ensemble.leader)
+    ensemble.until(lambda: machine.ephemeral_count <= SMALL.entry)
+    assert owner.replies() == []
+    ensemble.until(lambda: machine.ephemeral_count == 0)
+    assert owner.replies() == [(close, 0, b"")]
+    assert owner.is_cut
+    assert sorted(other.xids()) == [-1] * MANY + [write]
+
+
+def test_a_small_session_that_ends_does_not_wait_for_a_large_one():
+    ensemble, owner = filled(3)
+    machine, small = owner.served.clients.machine, ensemble.client(owner.served.id)
+    small.create("/lock", flags=CreateFlag.EPHEMERAL)
+    ensemble.run(50)
+    owner.send(OpCode.CLOSE_SESSION)
+    small.send(OpCode.CLOSE_SESSION)
+    ensemble.until(lambda: small.is_cut)
+    assert machine.store.get(b"/lock") is None
+    assert machine.ephemeral_count > MANY * 3 // 4
+
+
+def test_a_replica_that_gets_a_snapshot_midway_ends_as_the_others():
+    ensemble, owner = filled(3, flush_every=3)
+    machine, away = owner.served.clients.machine, ensemble.followers[1]
+    ensemble.hosts[away].wipe()
+    owner.send(OpCode.CLOSE_SESSION)
+    ensemble.until(lambda: machine.ephemeral_count < MANY * 3 // 4)
+    ensemble.start(away)
+    ensemble.until(lambda: bool(ensemble[away].clients.machine.ending))
+    ensemble.until(lambda: not machine.ending and ensemble.is_level())
+    assert ensemble.counts["snapshot installed"]
+    assert ensemble[away].clients.machine.digest == machine.digest
+
+
+@pytest.mark.parametrize("is_leader_lost", [False, True])
+def test_some_leader_counts_for_a_quota_over_many_znodes(is_leader_lost):
+    ensemble, owner = filled(3)
+    store, stats = owner.served.clients.machine.store, f"{QUOTA}/zookeeper_stats"
+    for path in (QUOTA, f"{QUOTA}/zookeeper_limits", stats):
+        owner.create(path)
+    ensemble.until(lambda: store.get(stats.encode()) is not None)
+    assert data_of(store.get(stats.encode())) == b"count=101,bytes=0"
+    if is_leader_lost:
+        ensemble.stop(ensemble.leader)
+    ensemble.until(lambda: data_of(store.get(stats.encode())) == b"count=101,bytes=300")
+
+
+def test_a_round_that_has_taken_its_time_leaves_entries_to_the_next_one():
+    ensemble, owner = filled(3, busy_ms=0, log_kept=1000)
+    late = ensemble.followers[1]
+    ensemble.pause(late)
+    for number in range(20):
+        owner.create(f"/{number}")
+        ensemble.run(20)
+    ensemble.resume()
+    replica = ensemble[late].replica
+    ensemble.until(lambda: replica.is_behind)
+    before = replica.applied.index
+    assert replica.can_go_on
+    ensemble[late].round([])
+    assert replica.applied.index == before + 1
+    ensemble.until(ensemble.is_level)
+
+
+@pytest.mark.parametrize("is_behind_write", [False, True])
+def test_costly_reads_with_short_replies_take_turns(is_behind_write):
+    served = Served()
+    client, times = served.attached(), iter(range(1000))
+    served.clock = lambda: next(times)  # each takes 1 ms
+    if is_behind_write:
+        client.create("/a")
+    body = jute.encode(r.GetEphemeralsRequest("/none"))
+    client.ask([pack(">ii", xid, OpCode.GET_EPHEMERALS) + body for xid in range(100, 200)])
+    served.commit()
+    turns = []
+    while xids := [xid for xid in client.take() if xid >= 100]:
+        turns.append(xids)
+        served.clients.now_ms += 1
+    assert max(map(len, turns)) == served.clients.busy_ms
+    assert [xid for turn in turns for xid in turn] == list(range(100, 200))
+
+
+def test_a_pipeline_of_short_writes_to_large_znodes_makes_several_entries():
+    served = Served()
+    client = served.attached()
+    client.create("/a", bytes(10**6))
+    served.commit()
+    client.take()
+    sent = [client.send(OpCode.SET_ACL, r.SetAclRequest("/a", OPEN, -1)) for _ in range(100)]
+    answered = []
+    while pending := len(served.clients.origin.pending):
+        assert pending <= TOUCHED_BYTES_MAX // 10**6 + 1
+        served.commit()
+        answered += client.take()
+    assert answered == sent
