@@ -33,7 +33,9 @@ def said(*command):
 
 
 @needs("systemd-analyze")
-@pytest.mark.parametrize("name", ["coord.service", "coord-backup.service"])
+@pytest.mark.parametrize(
+    "name", ["coord.service", "coord-backup.service", "coord-rehearsal.service"]
+)
 def test_systemd_understands_every_line_of_a_unit(name, tmp_path):
     unit = (DEPLOYMENT / name).read_text()
     (tmp_path / name).write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
