@@ -30,6 +30,7 @@ from coord.client import Answer, Held, Lease, standstill
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
 from coord.client.recipes.lines import ASKER
 from coord.client.watches import Iteration
+from coord.frozen import define, frozen
 
 Result = TypeVar("Result")
 
@@ -55,7 +56,7 @@ def is_abandoned(outcome: Outcome[Any]) -> bool:
     return isinstance(outcome, Error) and isinstance(outcome.error, Abandoned)
 
 
-@attrs.frozen(eq=False)
+@frozen(eq=False)
 class TrioThread:
     """A thread that runs Trio until the process ends."""
 
@@ -173,7 +174,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Body:
     """What runs elsewhere while a task of the thread waits for its end."""
 
@@ -251,7 +252,7 @@ class Body:
         self._on_over()
 
 
-@attrs.frozen
+@frozen
 class Visit:
     """A function of the program that shall run where somebody waits for the thread."""
 
@@ -264,7 +265,7 @@ class Visit:
         self._body.end(Error(Abandoned()))
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Errand:
     """One function that runs in the thread as a task, for somebody who waits elsewhere."""
 

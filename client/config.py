@@ -27,6 +27,7 @@ import trio
 from coord.client.errors import Telling
 from coord.client.session import Prove
 from coord.duration import seconds_of
+from coord.frozen import frozen
 from coord.location import located
 from coord.pem import Renewed, pem_faults
 from coord.textfile import read_toml
@@ -59,7 +60,7 @@ class ClientConfigError(Telling, ValueError):
         return [key + (fault if fault.startswith("[") else "." + fault) for fault in self.faults]
 
 
-@attrs.frozen
+@frozen
 class _Fault:
     """Stands in a field instead of its value, until the object is whole."""
 
@@ -135,7 +136,7 @@ _UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][
 _SERVICE: Final = re.compile(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
-@attrs.frozen
+@frozen
 class Hosts:
     """A connection string, taken apart."""
 
@@ -283,7 +284,7 @@ def _truth(value: bool) -> bool:  # noqa: FBT001  (a converter)
     return attempt(_read_truth, value)
 
 
-@attrs.frozen
+@frozen
 class Tls:
     """How connections are encrypted; `Tls()` trusts whom the system trusts.
 
@@ -436,7 +437,7 @@ def _credential(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else value
 
 
-@attrs.frozen
+@frozen
 class Auth:
     """One identity of the client.
 
@@ -490,7 +491,7 @@ def _count(value: int) -> int:
     return attempt(_read_count, value)
 
 
-@attrs.frozen
+@frozen
 class ClientConfig:
     """The settings of a client; raises ClientConfigError with all faults at once.
 

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, NoReturn
 
-import attrs
 import trio
 
 from coord import jute
@@ -19,6 +18,7 @@ from coord.client.arguments import refuse_odd_request
 from coord.client.config import ClientConfig
 from coord.client.errors import ReplyLost
 from coord.client.session import Clock, Proofs, Session
+from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError
 from coord.wire.connection import ClientConnection, Notification, Reply
 from coord.wire.errors import (
@@ -83,7 +83,7 @@ Decode = Callable[[bytes], Any]
 _log = logging.getLogger("client.pending")
 
 
-@attrs.frozen
+@frozen
 class PendingRequest:
     """A request that has no outcome yet, as it is seen at one moment.
 

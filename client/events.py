@@ -11,20 +11,19 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-import attrs
-
 from coord.client.calls import Calls
 from coord.client.errors import ReplyLost
 from coord.client.feed import Feed
 from coord.client.watch_registry import Change, EventQueue
 from coord.client.watches import Iteration
 from coord.client.znodes import Stat, parent_of
+from coord.frozen import frozen
 from coord.wire.connection import Reply
 from coord.wire.numbers import AddWatchMode, EventType, OpCode
 from coord.wire.requests import AddWatchRequest
 
 
-@attrs.frozen
+@frozen
 class Event:
     """One change of a znode.
 
@@ -45,7 +44,7 @@ class Event:
     is after it. It may repeat an event that was given before the gap."""
 
 
-@attrs.frozen
+@frozen
 class Resynced:
     """Every change from here on comes as an event: now is the time to read what there is.
 

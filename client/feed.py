@@ -8,7 +8,6 @@ often it changed.
 
 from functools import partial
 
-import attrs
 import trio
 
 from coord import jute
@@ -18,6 +17,7 @@ from coord.client.errors import ReplyLost
 from coord.client.mirror import Mirror, Need, ZnodeRead
 from coord.client.watch_registry import Change, EventListener
 from coord.client.znodes import Stat, Tree, Znode
+from coord.frozen import frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import (
     NoAuth,
@@ -50,7 +50,7 @@ RESERVED = "/zookeeper"
 """What the servers write there makes no events, so no copy of it could be right."""
 
 
-@attrs.frozen
+@frozen
 class Question:
     """How something is asked for."""
 

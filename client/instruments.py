@@ -26,8 +26,7 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-import attrs
-
+from coord.frozen import frozen
 from coord.wire.numbers import EventType, OpCode
 
 _log = logging.getLogger("client.instruments")
@@ -53,7 +52,7 @@ class State(enum.Enum):
     """The client takes no more requests."""
 
 
-@attrs.frozen
+@frozen
 class ClientStanding:
     """How a client stands to the servers, for how long, and why.
 
@@ -79,7 +78,7 @@ class ClientStanding:
         )
 
 
-@attrs.frozen(eq=False)
+@frozen(eq=False)
 class Call:
     """One request, from when it was made until its outcome was known.
 
@@ -251,7 +250,7 @@ class LogInstrument(Instrument):
         self._log.warning("%s is lost (token %d): %s", path, token, reason)
 
 
-@attrs.frozen
+@frozen
 class Timing:
     """How often something took time, and how much in all.
 
@@ -274,7 +273,7 @@ class Timing:
         return Timing(self.count + 1, self.seconds + seconds)
 
 
-@attrs.frozen
+@frozen
 class Counts:
     """What a client has done since its beginning; an object that does not change.
 

@@ -30,9 +30,8 @@ import weakref
 from collections.abc import Sequence
 from typing import NamedTuple
 
-import attrs
-
 from coord.client.znodes import Nodes, Stat, Tree, Znode, child_of, parent_of, writing
+from coord.frozen import define
 from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
@@ -59,7 +58,7 @@ class ZnodeRead(NamedTuple):
     """The znode."""
 
 
-@attrs.define
+@define
 class Cut:
     """The end of a round, as far as it is known."""
 

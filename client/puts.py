@@ -11,6 +11,7 @@ from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
 from coord.client.parallel import for_each
 from coord.client.znodes import Stat
+from coord.frozen import define
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import Acl
@@ -53,7 +54,7 @@ async def put(  # noqa: PLR0913
             lost = error
 
 
-@attrs.define
+@define
 class Puts:
     """Puts many, some hundreds at a time."""
 

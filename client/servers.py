@@ -20,6 +20,7 @@ import trio
 
 from coord import names
 from coord.client.config import ClientConfigError, OpenStream, is_service
+from coord.frozen import define
 from coord.pem import reason_of
 from coord.wire.address import Address
 
@@ -48,7 +49,7 @@ class Unreachable(OSError):  # noqa: N818  (named after what happened)
     """None of the servers can be reached; says why, for each."""
 
 
-@attrs.define
+@define
 class _Race:
     """Attempts beside each other, of which one will do."""
 

@@ -29,6 +29,7 @@ import attrs
 import trio
 
 from coord.client.standstill import Lookout
+from coord.frozen import define, frozen
 
 Prove = Literal["ping", "sync"]
 """Which replies count: see above. "sync" is right with every server.
@@ -63,7 +64,7 @@ def boottime() -> float:
     return time.clock_gettime(_CLOCK)
 
 
-@attrs.define
+@define
 class Proofs:
     """The latest answered requests of one session that prove that it lived."""
 
@@ -102,7 +103,7 @@ class Hold(Protocol):
         """Wait until its body has ended, and what it held is free."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Session:
     """A session, from the greeting that made it until it is known to have ended.
 
@@ -153,7 +154,7 @@ class Session:
                 hold.lose(reason)
 
 
-@attrs.frozen
+@frozen
 class ExportedSession:
     """What resumes a session in another client, as after a restart of the process.
 

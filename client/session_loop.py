@@ -34,6 +34,7 @@ from coord.client.login import SASL, log_in
 from coord.client.servers import ServerList, Unreachable
 from coord.client.session import Clock, ExportedSession, Hold, Prove, Session, Watchdog
 from coord.client.watch_registry import WatchRegistry
+from coord.frozen import frozen
 from coord.jute import EncodeError
 from coord.wire.connection import Notification, Reply
 from coord.wire.errors import AuthFailed, error_for
@@ -52,7 +53,7 @@ LOGGED = 10
 _log = logging.getLogger("client.keeper")
 
 
-@attrs.frozen
+@frozen
 class ConnectSettings:
     """What `connect` was told."""
 
@@ -76,7 +77,7 @@ class ConnectSettings:
         return list(self.config.auth)
 
 
-@attrs.frozen(eq=False)
+@frozen(eq=False)
 class Waiting:
     """A task that waits for a connection with room."""
 

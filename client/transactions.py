@@ -27,6 +27,7 @@ from coord.client.connection import Decode, Pending, refusal
 from coord.client.errors import OutcomeUnknown, ReplyLost
 from coord.client.scopes import Forgettable
 from coord.client.znodes import Stat, Znode
+from coord.frozen import frozen
 from coord.wire.errors import NodeExists, NoNode, RuntimeInconsistency, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import OpCode
@@ -62,7 +63,7 @@ class Standing(MultiOperation):
     """A check that a hold is still the same, where its znode bears a name that others may get."""
 
 
-@attrs.frozen
+@frozen
 class Guard:
     """Lets a transaction fail when a lock is not held any more: NoNode.
 

@@ -49,6 +49,7 @@ from coord.client.recipes.multi import MultiFailed
 from coord.client.transactions import Guard, demanded
 from coord.client.watches import Iteration, Watch
 from coord.client.znodes import Stat
+from coord.frozen import frozen
 from coord.wire.errors import BadVersion
 from coord.wire.multi import MultiOperation
 from coord.wire.records import Acl
@@ -235,7 +236,7 @@ def to_json(raw: Any) -> bytes:
     return text.encode()
 
 
-@attrs.frozen
+@frozen
 class Codec:
     """How bytes become objects and objects become bytes, by way of dicts, lists and the like.
 
@@ -313,7 +314,7 @@ JSON = Codec()
 Settings = TypeVar("Settings")
 
 
-@attrs.frozen
+@frozen
 class BadConfig(Generic[Settings]):
     """The configuration is missing or wrong; what was in force before stays in `last_good`.
 
@@ -366,7 +367,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
 # One znode.
 
 
-@attrs.frozen
+@frozen
 class Found(Generic[T]):
     """A znode as it was read.
 

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import Self, TypeVar
 
-import attrs
 import trio
 
+from coord.frozen import frozen
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
 
@@ -33,7 +33,7 @@ _TOLD = {
 """Which events concern whom. Whoever waits for children waits for their parent to come, too."""
 
 
-@attrs.frozen
+@frozen
 class Change:
     """One change of a znode, as the server told of it."""
 

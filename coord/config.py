@@ -13,6 +13,7 @@ from cattrs.gen import make_dict_structure_fn, override
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
 from coord.duration import seconds_of
+from coord.frozen import frozen
 from coord.location import located
 from coord.quorums import QuorumError, excerpt, parse
 from coord.replica.local_sessions import MODES
@@ -63,7 +64,7 @@ def _one_of(words: Collection[str]) -> Any:
     return check
 
 
-@attrs.frozen
+@frozen
 class ReplicaConfig:
     """One line of the ensemble's membership."""
 
@@ -78,7 +79,7 @@ class ReplicaConfig:
     """"voter" or "observer"."""
 
 
-@attrs.frozen
+@frozen
 class Config:
     """Everything that one replica is told at its start."""
 

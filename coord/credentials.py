@@ -27,6 +27,7 @@ from typing import Any, Final
 
 import attrs
 
+from coord.frozen import frozen
 from coord.pem import Renewed, pem_faults, reason_of, stamps
 
 CLIENT_AUTH = {
@@ -49,7 +50,7 @@ _NOT_YET_VALID: Final = 9
 """X509_V_ERR_CERT_NOT_YET_VALID"""
 
 
-@attrs.frozen
+@frozen
 class CredentialFiles:
     """Where the certificates of one replica are; all in PEM."""
 
@@ -73,7 +74,7 @@ class CredentialFiles:
         return stamps(self.paths)
 
 
-@attrs.frozen
+@frozen
 class Contexts:
     """A context for each way in which a connection comes about."""
 

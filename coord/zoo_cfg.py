@@ -15,9 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-import attrs
-
 from coord.consensus.epochs import REPLICA_MAX
+from coord.frozen import frozen
 from coord.location import located
 from coord.replica.origin import REQUEST_BYTES_MAX
 from coord.textfile import read_text
@@ -50,7 +49,7 @@ METRICS_PORT: Final = "7000"
 """Where its provider for Prometheus does."""
 
 
-@attrs.frozen
+@frozen
 class ZooCfg:
     """What such a file says."""
 

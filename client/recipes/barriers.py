@@ -56,12 +56,13 @@ from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.watch_registry import WatchSet
+from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class BarrierZnode(Leftover):
     """The znode of one who closed the barrier; its data tells whose it is. No session owns it."""
 
@@ -77,7 +78,7 @@ class BarrierZnode(Leftover):
         await calls.delete(self.path, znode.stat.version)
 
 
-@attrs.frozen
+@frozen
 class Barrier:
     """A barrier.
 
@@ -193,7 +194,7 @@ COUNT_MAX = 1000
 """Members of a round: as many checks fit into one multi with room to spare."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Participant(Place):
     """A place among those who want to begin."""
 
@@ -205,7 +206,7 @@ class Participant(Place):
     """The version of the znode of the round."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Round(Held):
     """A round of a double barrier, while the block of one of its members runs.
 
@@ -221,7 +222,7 @@ class Round(Held):
     """How many members the round has."""
 
 
-@attrs.frozen
+@frozen
 class DoubleBarrier:
     """What enters one double barrier."""
 

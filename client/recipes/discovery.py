@@ -31,6 +31,7 @@ import trio
 from coord.client.cache import Cache, open_cache
 from coord.client.calls import Calls
 from coord.client.scopes import scope
+from coord.frozen import define, frozen
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, by chance, the least busy one, or always the same for a key.
@@ -43,7 +44,7 @@ All heed the weights.
 _KEYS = {"address", "weight", "draining", "labels"}
 
 
-@attrs.frozen
+@frozen
 class Instance:
     """An instance of a service, as it describes itself.
 
@@ -114,7 +115,7 @@ class Instance:
             raise ValueError(str(error)) from error
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Usage:
     """An instance, and how its users fared with it."""
 

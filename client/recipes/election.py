@@ -19,13 +19,14 @@ from coord.client.recipes.layouts import ELECTIONS
 from coord.client.recipes.locks import Displaced, Held, Queue
 from coord.client.watch_registry import Waiter
 from coord.client.watches import Iteration
+from coord.frozen import define, frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
 from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
 
 
-@attrs.frozen
+@frozen
 class Backoff:
     """How long to wait before each further attempt.
 
@@ -72,7 +73,7 @@ RESIGNED_SECONDS = 1.0
 _log = logging.getLogger("client.recipes.election")
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Term(Held):
     """A leadership while its block runs.
 
@@ -167,7 +168,7 @@ class Term(Held):
         self.resign()
 
 
-@attrs.frozen
+@frozen
 class Leader:
     """Who leads.
 

@@ -8,13 +8,15 @@ from typing import Any
 import attrs
 import trio
 
+from coord.frozen import define
+
 CHECK_SECONDS = 10.0
 """How long between two checks."""
 
 _log = logging.getLogger("client.recipes.health")
 
 
-@attrs.define
+@define
 class HealthCheck:
     """A question to the program itself."""
 

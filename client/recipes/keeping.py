@@ -24,13 +24,14 @@ from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
 from coord.client.puts import put
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.scopes import resting_on, scope
+from coord.frozen import define, frozen
 from coord.wire.errors import NoNode
 
 KEPT_SECONDS = 30.0
 """How long a znode stands without being renewed."""
 
 
-@attrs.frozen
+@frozen
 class KeptPlace:
     """Which znode, and for how long."""
 
@@ -42,7 +43,7 @@ class KeptPlace:
     """Its time to live."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class KeptZnode(Leftover):
     """What stands at the servers, or may."""
 

@@ -34,6 +34,8 @@ from typing import Literal, TypeVar
 
 import attrs
 
+from coord.frozen import frozen
+
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 """Whose names the contenders bear: "coord" contends with all of them, another one with its like.
 
@@ -61,7 +63,7 @@ class Contender:
     """What it wants."""
 
 
-@attrs.frozen
+@frozen
 class Layout:
     """How the contenders of one library are named."""
 
@@ -266,7 +268,7 @@ SEEN: dict[LayoutName, Layout] = {
 """All of these, to be looked at."""
 
 
-@attrs.frozen
+@frozen
 class SemaphoreLayout:
     """Where a semaphore of one library keeps what: {path} is filled in."""
 

@@ -56,6 +56,7 @@ from coord.client.standstill import watch_end
 from coord.client.transactions import Guard
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
+from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode, WatcherType
@@ -71,7 +72,7 @@ LOOK_SECONDS = 1.0
 """How often the holder looks at its clock, which may have run on in a sleep."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class LeaseTerm(Leftover):
     """A term that may stand, and shall not when its block has ended. No session owns it."""
 
@@ -251,7 +252,7 @@ class Lease:
         return True
 
 
-@attrs.frozen
+@frozen
 class LeaseContender:
     """What takes one lease."""
 

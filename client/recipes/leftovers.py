@@ -23,6 +23,7 @@ from coord.client.recipes import multi
 from coord.client.recipes.layouts import is_of_a_hold
 from coord.client.recipes.multi import MultiFailed
 from coord.client.session import Session
+from coord.frozen import define
 from coord.wire.errors import BadVersion, NoNode, SessionExpired, Unimplemented, ZooKeeperError
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
@@ -33,7 +34,7 @@ PATIENCE_SECONDS = 1.0
 _log = logging.getLogger("client.recipes.leftovers")
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Leftover:
     """An ephemeral znode that may exist, and shall not."""
 

@@ -11,11 +11,13 @@ from contextvars import ContextVar
 import attrs
 import trio
 
+from coord.frozen import define
+
 ASKER: ContextVar[object] = ContextVar("ASKER")
 """Who waits elsewhere for this task, as a blocked thread; unset where nobody does."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class _Line:
     gate: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(1))
     """Lets one through, and the others in the order they came."""
@@ -23,7 +25,7 @@ class _Line:
     """All who stand in line or have their turn."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Turn:
     """The turn of one task, until it leaves."""
 

@@ -64,6 +64,7 @@ from coord.client.standstill import watch_end
 from coord.client.transactions import Guard, Transaction
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
+from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
@@ -90,7 +91,7 @@ class Displaced(Exception):  # noqa: N818  (nobody's error)
     """Our znode is gone though we did not delete it: join again, at the end."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Place:
     """A place in the queue."""
 
@@ -145,7 +146,7 @@ def have_order(contenders: Sequence[Contender]) -> bool:
     return contenders[0].number >= 0 and not is_last_twice
 
 
-@attrs.frozen
+@frozen
 class Queue:
     """The contenders under one znode."""
 
@@ -533,7 +534,7 @@ class Acquirable(Protocol):
         """
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Held:
     """A lock, a permit or a leadership while its block runs.
 
@@ -687,7 +688,7 @@ class Held:
         return LockLost(self.path, self.token, reason)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class ReadHeld(Held):
     """A lock that is shared with others that read, while its block runs.
 
@@ -826,7 +827,7 @@ async def watch_own_znode(held: Held, scope: trio.CancelScope) -> None:
 # Who holds a lock and who waits for it, as everybody can see it.
 
 
-@attrs.frozen
+@frozen
 class Contending:
     """One that holds a lock, or waits for it.
 
@@ -856,7 +857,7 @@ class Contending:
         return ((now or datetime.datetime.now(datetime.UTC)) - self.since).total_seconds()
 
 
-@attrs.frozen
+@frozen
 class LockDescription:
     """A lock at one moment.
 

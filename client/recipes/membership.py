@@ -24,7 +24,6 @@ group may be large, but every client that looks holds all of it in memory.
 from collections import deque
 from collections.abc import AsyncIterator
 
-import attrs
 import trio
 
 from coord.client.calls import Calls
@@ -43,6 +42,7 @@ from coord.client.session import Session
 from coord.client.transactions import Guard
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Stat
+from coord.frozen import define
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
@@ -51,7 +51,7 @@ SESSIONS_MAX = 16
 """Sessions that a member remembers to have been in: what older ones left has long expired."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Registration(Leftover):
     """The znode of a member in one session. Its name tells nothing, so its owner does."""
 

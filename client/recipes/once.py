@@ -28,6 +28,7 @@ from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
 from coord.client.recipes import multi
 from coord.client.recipes.multi import MultiFailed
 from coord.client.znodes import Stat
+from coord.frozen import define, frozen
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiResult
 from coord.wire.numbers import OpCode
@@ -47,7 +48,7 @@ class NotDone(Exception):  # noqa: N818  (it says what became of the operation)
     """An attempt was certainly not carried out: its reply was lost, and there is no mark."""
 
 
-@attrs.frozen
+@frozen
 class Done:
     """An operation that was carried out."""
 
@@ -61,7 +62,7 @@ class Done:
     """What the writes answered; () when the reply was lost and the mark told."""
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Operation:
     """One operation, in as many attempts as it takes."""
 

@@ -20,7 +20,6 @@ Curator counts elsewhere, so it is refused, too, but not kept out.
 from contextlib import suppress
 from functools import partial
 
-import attrs
 import trio
 
 from coord.client.calls import OPEN_ACL, Calls
@@ -39,12 +38,13 @@ from coord.client.recipes.locks import (
 from coord.client.session import Prove, Session
 from coord.client.transactions import Guard, Standing
 from coord.client.watch_registry import WatchSet
+from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, CreateRequest, SetDataRequest
 
 
-@attrs.frozen
+@frozen
 class Semaphore:
     """The permits of one semaphore, and the door before them."""
 

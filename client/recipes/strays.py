@@ -31,6 +31,7 @@ from coord.client.recipes.leftovers import Leftover
 from coord.client.recipes.multi import MultiFailed
 from coord.client.session import Session
 from coord.client.watch_registry import Waiter
+from coord.frozen import define, frozen
 from coord.wire.errors import NoAuth, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
 
@@ -48,7 +49,7 @@ MARK = b"left behind by go-zookeeper's Lock: it holds nothing"
 _log = logging.getLogger("client.recipes.strays")
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Sweeping(Leftover):
     """A contender's znode, which takes the strays behind it along when it goes."""
 
@@ -132,7 +133,7 @@ class Sweeping(Leftover):
         await multi.commit(calls, multi.check(self.path or ""), *operations, session=self.session)
 
 
-@attrs.frozen
+@frozen
 class Strays:
     """What one waiting contender knows of the strays before it."""
 

@@ -51,6 +51,7 @@ from coord.client.session import Prove, Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
+from coord.frozen import define, frozen
 from coord.wire.errors import (
     BadVersion,
     NodeExists,
@@ -80,7 +81,7 @@ SWEEP_EVERY = 100
 """After so many puts of one client it looks for marks that others left."""
 
 
-@attrs.frozen
+@frozen
 class Entry:
     """An entry of a queue.
 
@@ -94,7 +95,7 @@ class Entry:
     """What was put."""
 
 
-@attrs.frozen
+@frozen
 class Bucket:
     """Where entries are, and where those of them go that are given up."""
 
@@ -106,7 +107,7 @@ class Bucket:
     """The znode that keeps kazoo from taking it for an entry."""
 
 
-@attrs.frozen
+@frozen
 class QueuePaths:
     """Where the parts of a queue are."""
 
@@ -269,7 +270,7 @@ async def delete_bucket(calls: Calls, bucket: Bucket) -> None:
 # A claim: a hold, as a lock is.
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class ClaimZnode(Leftover):
     """The znode of a claim. It bears the name of the entry, so its data tells whose it is."""
 
@@ -282,7 +283,7 @@ class ClaimZnode(Leftover):
         await calls.delete(self.path, session=self.session)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Claimed(Place):
     """An entry that is claimed."""
 
@@ -444,7 +445,7 @@ class Claim(Held):
                 _tell_of_death(self._calls, name, claimed.bucket, self.attempt)
 
 
-@attrs.frozen
+@frozen
 class _Settling(Calls):
     """The requests of a transaction with which an entry goes."""
 
@@ -477,7 +478,7 @@ TRIES_MAX = 8
 """Entries that somebody tries in vain, since others were faster, before it looks again."""
 
 
-@attrs.frozen
+@frozen
 class Claims:
     """What claims entries of one queue."""
 
@@ -684,7 +685,7 @@ ATTEMPTS = 5
 """How often an entry is claimed before it is given up."""
 
 
-@attrs.frozen
+@frozen
 class WorkQueue:
     """A queue of work: `put` on one side, `claim` on the other.
 

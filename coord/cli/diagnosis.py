@@ -7,8 +7,7 @@ older replica says less: what it leaves out is concluded from the others.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 
@@ -27,7 +26,7 @@ Row = Mapping[str, str]
 """What a replica says, by names without `zk_`; or its `fault`."""
 
 
-@attrs.frozen
+@frozen
 class Diagnosis:
     """What is said of an ensemble."""
 

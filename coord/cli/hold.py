@@ -26,6 +26,7 @@ from coord.cli.running import Child, Running, start_failure
 from coord.cli.servers import hosts_for_command, hosts_option
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
 from coord.client.session import boottime
+from coord.frozen import frozen
 
 GRACE_SHARE: Final = 0.1
 """Share of the session timeout that a command gets between SIGTERM and the deadline."""
@@ -37,7 +38,7 @@ LEFT_POLL_S: Final = 0.01
 """How often to look whether what the command left behind has ended."""
 
 
-@attrs.frozen
+@frozen
 class Wanted:
     """What is to be held, and what is to run meanwhile."""
 

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import attrs
 from rich.table import Table
 
 from coord.cli.console import table_console
+from coord.frozen import frozen
 from coord.quorums import QuorumError, excerpt
 from coord.quorums.decisions import (
     UNKNOWN,
@@ -35,7 +35,7 @@ class RegistersError(ValueError):
     """The file is no table of registers; says where, and what would be right."""
 
 
-@attrs.frozen
+@frozen
 class Scene:
     """A state table and a quorum table."""
 

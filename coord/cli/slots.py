@@ -9,10 +9,9 @@ any more; what it held before the adopted one, its history has taken up.
 
 from collections.abc import Mapping, Sequence
 
-import attrs
-
 from coord.cli.diagnosis import needed, newest_of
 from coord.cli.registers import outcome, print_scene, table_record
+from coord.frozen import frozen
 from coord.quorums.decisions import (
     NIL,
     UNKNOWN,
@@ -32,7 +31,7 @@ Row = Mapping[str, str]
 """What a replica says of itself."""
 
 
-@attrs.frozen
+@frozen
 class LogSlot:
     """One place of the log, or behind it, where voters append without the leader."""
 

@@ -22,6 +22,7 @@ from typing import Final
 import attrs
 
 from coord import jute
+from coord.frozen import frozen
 
 CHANCE_BITS: Final = 20
 """Of an ensemble's number. The time of its founding stands before them, and behind them one bit:
@@ -37,7 +38,7 @@ class MemberRole(IntEnum):
     """An observer that is to become a voter when it has caught up."""
 
 
-@attrs.frozen
+@frozen
 class EnsembleMember:
     """One replica of an ensemble."""
 
@@ -53,7 +54,7 @@ class EnsembleMember:
     """host:port at which clients reach it."""
 
 
-@attrs.frozen
+@frozen
 class Succession:
     """How a configuration follows the one before it."""
 
@@ -67,7 +68,7 @@ class Succession:
     """The quorums of the one before it are needed, too, until this one is committed."""
 
 
-@attrs.frozen
+@frozen
 class Configuration:
     """The contents of a configuration entry."""
 

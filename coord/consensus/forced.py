@@ -7,16 +7,15 @@ two fast quorums in one voter: so its words leave at most one entry a slot that 
 
 from collections.abc import Mapping, Sequence
 
-import attrs
-
 from coord.consensus import checks
 from coord.consensus.log import LogEntry, follows
 from coord.consensus.membership import Disk, Electorate
 from coord.consensus.messages import LogPrefix
+from coord.frozen import frozen
 from coord.quorums.expression import mask_of
 
 
-@attrs.frozen
+@frozen
 class Word:
     """What one disk says of its votes."""
 

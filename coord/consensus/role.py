@@ -9,8 +9,6 @@ from collections.abc import Callable
 from enum import Enum
 from typing import ClassVar
 
-import attrs
-
 from coord.consensus.effects import InstalledSnapshot, SendSnapshot
 from coord.consensus.history import PartialHistory
 from coord.consensus.journal import Journal
@@ -18,6 +16,7 @@ from coord.consensus.log import LogEntry
 from coord.consensus.membership import Disk, Membership
 from coord.consensus.messages import Message, Promise
 from coord.consensus.settings import NodeSettings
+from coord.frozen import frozen
 
 
 class NodeOutbox:
@@ -80,7 +79,7 @@ class Flow(Enum):
     """The driver sends a snapshot; entries follow when the member has it."""
 
 
-@attrs.frozen
+@frozen
 class PeerStatus:
     """One member, as the leader sees it."""
 
@@ -100,7 +99,7 @@ class PeerStatus:
     """It has also voted for the log up to here, durably, before it says that it has stored it."""
 
 
-@attrs.frozen
+@frozen
 class Follow:
     """Become a follower of whoever leads in the promised epoch, if anybody does."""
 
@@ -108,12 +107,12 @@ class Follow:
     """How long to wait for a leader before standing."""
 
 
-@attrs.frozen
+@frozen
 class Stand:
     """Become a candidate: a pre-vote was won."""
 
 
-@attrs.frozen
+@frozen
 class Lead:
     """Become the leader of the epoch that was promised to us."""
 

@@ -8,12 +8,13 @@ from attrs.validators import and_, ge, gt, le
 from coord.consensus.configuration import Configuration, EnsembleMember
 from coord.consensus.epochs import REPLICA_MAX
 from coord.consensus.log import NOTHING_STORED, HardState
+from coord.frozen import frozen
 
 IDLE_HEARTBEATS: Final = 3
 """The leader of an idle ensemble may let so many intervals pass between two heartbeats."""
 
 
-@attrs.frozen(kw_only=True)
+@frozen(kw_only=True)
 class Limits:
     """Why nothing in a node grows without bound; all in bytes of entries."""
 
@@ -33,7 +34,7 @@ class Limits:
     """Handed out at once for applying: more matters only after a restart."""
 
 
-@attrs.frozen(kw_only=True)
+@frozen(kw_only=True)
 class NodeSettings:
     """What a replica is started with."""
 
@@ -59,7 +60,7 @@ class NodeSettings:
     """The ensemble's number then; 0: one is drawn."""
 
 
-@attrs.frozen
+@frozen
 class Recovered:
     """What the disk held at the start."""
 

@@ -4,9 +4,8 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import Final
 
-import attrs
-
 from coord import jute
+from coord.frozen import frozen
 from coord.operations.context import Caller, ReadView
 from coord.operations.layout import BODY_AT, PairLayout, decoded
 from coord.operations.slices import SLICE_PATHS, Slices
@@ -48,17 +47,17 @@ _KINDS: Final = {
 }
 
 
-@attrs.frozen
+@frozen
 class _Since:
     relative_zxid: jute.Long
 
 
-@attrs.frozen
+@frozen
 class _Length:
     count: jute.Int
 
 
-@attrs.frozen
+@frozen
 class _ListedPath:
     path: jute.Name
 

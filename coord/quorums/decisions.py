@@ -24,8 +24,7 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.quorums.expression import replicas_of
 
 NIL: Final = "-"
@@ -53,7 +52,7 @@ class Outcome(Enum):
     """It may decide any value."""
 
 
-@attrs.frozen
+@frozen
 class Decision:
     """The state of one quorum of one register set."""
 
@@ -74,7 +73,7 @@ NO: Final = Decision(Outcome.NO)
 ANY: Final = Decision(Outcome.ANY)
 
 
-@attrs.frozen
+@frozen
 class QuorumTable:
     """Register set -> its quorums."""
 
@@ -126,7 +125,7 @@ def client_table(
     return table
 
 
-@attrs.frozen
+@frozen
 class Verdict:
     """What may be written into a register set, as far as earlier ones are concerned (D4)."""
 

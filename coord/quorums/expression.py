@@ -17,6 +17,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import attrs
 
+from coord.frozen import frozen
+
 
 def mask_of(replicas: Iterable[int]) -> int:
     """Return the set as a bit mask."""
@@ -31,7 +33,7 @@ def replicas_of(mask: int) -> tuple[int, ...]:
     return tuple([replica for replica in range(mask.bit_length()) if mask >> replica & 1])
 
 
-@attrs.frozen
+@frozen
 class Single:
     """One replica."""
 
@@ -63,7 +65,7 @@ class Single:
         return str(self.replica)
 
 
-@attrs.frozen
+@frozen
 class Threshold:
     """Parts that suffice when those which hold weigh enough."""
 

@@ -15,8 +15,7 @@ from itertools import combinations, islice
 from math import comb
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.quorums.expression import Expression, Threshold, mask_of, replicas_of
 from coord.quorums.system import Joint, QuorumSystem, lack
 
@@ -138,7 +137,7 @@ def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
     return ", or ".join(ways) + (", or others" if len(found) > NAMED_MAX else "")
 
 
-@attrs.frozen
+@frozen
 class LiveVoters:
     """The voters of one configuration."""
 
@@ -148,7 +147,7 @@ class LiveVoters:
     """Those whose word counts, and who are there."""
 
 
-@attrs.frozen
+@frozen
 class Tolerance:
     """So many more may fail, whichever they are; -1: too many have."""
 

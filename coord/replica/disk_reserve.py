@@ -26,7 +26,7 @@ Rules:
 from collections import deque
 from typing import Final
 
-import attrs
+from coord.frozen import frozen
 
 RESERVE_BYTES: Final = 512 << 20
 """Kept free. One flush of the largest overlay, each record on a page of its own, takes most of it
@@ -40,7 +40,7 @@ CHANGES_MAX: Final = 20
 MIB: Final = 1 << 20
 
 
-@attrs.frozen
+@frozen
 class Space:
     """A look at one volume."""
 
@@ -115,7 +115,7 @@ class Volume:
         )
 
 
-@attrs.frozen
+@frozen
 class RoomChange:
     """A disk has become short of room, or has room again."""
 

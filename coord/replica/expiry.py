@@ -27,13 +27,13 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-import attrs
+from coord.frozen import define
 
 NO_CLOCK: Final = 1 << 62
 """Later than any time: no report can show that its home stood still since then."""
 
 
-@attrs.define
+@define
 class _Watched:
     timeout_ms: int
     """Negotiated timeout T."""
@@ -49,7 +49,7 @@ class _Watched:
     """When it is to be looked at next."""
 
 
-@attrs.define
+@define
 class _Home:
     sent_ms: int
     """The replica's clock in its newest report."""

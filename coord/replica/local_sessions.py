@@ -24,9 +24,8 @@ import hmac
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from coord import jute
+from coord.frozen import define
 from coord.operations.batch import encode_operation, encode_request, operation_head
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, Internal, UpgradeRequest
@@ -50,7 +49,7 @@ AWAY_MS: Final = 2 * LOOK_EVERY_MS
 _NOBODY: Final = operation_head(0, 0, ())
 
 
-@attrs.define
+@define
 class _Known:
     connection: Connection | None
     """The newest; None once it is closed: a client may leave many sessions behind."""

@@ -9,8 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.replica.digest_log import DigestLog
 
 BOUNDS_MS: Final = (0.25, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000)
@@ -102,7 +101,7 @@ class Latency:
         return found
 
 
-@attrs.frozen
+@frozen
 class ProcessStats:
     """What the operating system tells of the process; 0 where it does not."""
 
@@ -118,7 +117,7 @@ class ProcessStats:
     """When it began, in seconds since 1970."""
 
 
-@attrs.frozen
+@frozen
 class DiskUse:
     """What a replica's files take on its disk."""
 
@@ -128,7 +127,7 @@ class DiskUse:
     """Those of the log."""
 
 
-@attrs.frozen
+@frozen
 class RequestCounts:
     """How much a replica and its clients had to do with each other."""
 

@@ -31,12 +31,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-import attrs
-
 from coord.consensus.configuration import Configuration
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.log import LogPosition
 from coord.consensus.node import Node
+from coord.frozen import define, frozen
 from coord.replica.links import Links
 from coord.replica.messages import (
     SnapshotAnswer,
@@ -178,7 +177,7 @@ class _Sending:
         )
 
 
-@attrs.define
+@define
 class _CatchingUp:
     """What a peer that has its snapshot still needs of the log, and until when that is kept."""
 
@@ -214,7 +213,7 @@ class _Receiving:
         return offer.first > 0 and offer.transfer == self.offer.transfer
 
 
-@attrs.frozen
+@frozen
 class _Waiting:
     """An offer that came while another sender's tree was on its way (T2)."""
 

@@ -10,9 +10,8 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
-import attrs
-
 from coord import jute
+from coord.frozen import frozen
 from coord.jute import Vector
 from coord.state.passwords import (
     ALGORITHMS,
@@ -53,7 +52,7 @@ ACL_BYTES_MAX: Final = 16384
 """Longer ACLs are refused with InvalidAcl: each check of permission would read them."""
 
 
-@attrs.frozen
+@frozen
 class AclList:
     """A vector<ACL> by itself."""
 
@@ -61,7 +60,7 @@ class AclList:
     """The entries; null as good as none."""
 
 
-@attrs.frozen
+@frozen
 class IdList:
     """A vector<Id> by itself."""
 

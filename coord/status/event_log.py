@@ -16,9 +16,8 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
-import attrs
-
 from coord import jute
+from coord.frozen import frozen
 from coord.quorums.tolerance import RESCUE
 from coord.replica.disk_reserve import ENSEMBLE
 from coord.replica.replica import Replica
@@ -42,7 +41,7 @@ class Level(IntEnum):
     """Clients are not served as they should be: to be looked at now."""
 
 
-@attrs.frozen
+@frozen
 class Line:
     """One line of the log."""
 

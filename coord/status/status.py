@@ -3,10 +3,9 @@
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 
-import attrs
-
 from coord.consensus.configuration import Configuration
 from coord.consensus.node import Node
+from coord.frozen import frozen
 from coord.operations.machine import StateMachine
 from coord.operations.slices import SLICE_NAMES
 from coord.quorums.tolerance import spare
@@ -22,7 +21,7 @@ Listing = Generator[tuple[int, Sequence[bytes]], None, None]
 """Session ids, each with up to SLICE_NAMES paths. The state may change between two of them."""
 
 
-@attrs.frozen
+@frozen
 class ConnectionStatus:
     """One client connection."""
 
@@ -46,7 +45,7 @@ class ConnectionStatus:
     """Op code of the newest request."""
 
 
-@attrs.frozen
+@frozen
 class ConnectionStatuses:
     """The client connections of a replica; each is described only when somebody asks for it."""
 
@@ -69,7 +68,7 @@ class ConnectionStatuses:
         return sum(each.sync is not None for each in self._connections)
 
 
-@attrs.frozen
+@frozen
 class Windows:
     """What replicas commit without the leader; all 0 where there are no fast quorums."""
 
@@ -87,7 +86,7 @@ class Windows:
     """Leader: entries that it appended itself when a window ended."""
 
 
-@attrs.frozen
+@frozen
 class Undecided:
     """What may become of the end of the log depends on this, and on the same of the others."""
 
@@ -105,7 +104,7 @@ class Undecided:
     """What is decided without the leader."""
 
 
-@attrs.frozen
+@frozen
 class Votes:
     """Who counts, as far as this replica knows."""
 
@@ -121,7 +120,7 @@ class Votes:
     """So many more may fail, and a leader can commit; -1: none can."""
 
 
-@attrs.frozen
+@frozen
 class Peer:
     """Another member, as the leader sees it."""
 
@@ -140,7 +139,7 @@ class Peer:
         return self.is_heard and self.stored >= 0
 
 
-@attrs.frozen
+@frozen
 class Status:
     """A replica at one moment."""
 

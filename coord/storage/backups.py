@@ -25,6 +25,7 @@ import attrs
 from coord import jute
 from coord.consensus.configuration import Configuration, shown_number
 from coord.consensus.log import EntryKind, LogEntry
+from coord.frozen import frozen
 from coord.state.genesis import SETTINGS_KEY, Settings
 from coord.state.rows import term_of
 from coord.state.store import Table
@@ -50,7 +51,7 @@ class BackupError(StorageError):
     """The file is no whole backup that can be read here; one sentence says why."""
 
 
-@attrs.frozen
+@frozen
 class BackupSummary:
     """What a backup says of itself."""
 

@@ -31,9 +31,9 @@ from struct import Struct
 from time import perf_counter
 from typing import Any, Final, TypeVar
 
-import attrs
 import lmdb
 
+from coord.frozen import frozen
 from coord.state.paths import last_slash
 from coord.state.store import Table
 from coord.storage.checksum import verified, with_checksum
@@ -182,7 +182,7 @@ def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
         yield from slices(part, size)
 
 
-@attrs.frozen
+@frozen
 class FlushLimits:
     """How finely a flush is cut."""
 

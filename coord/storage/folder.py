@@ -22,6 +22,7 @@ from typing import Final
 
 import attrs
 
+from coord.frozen import frozen
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.write_ahead import AHEAD
@@ -47,7 +48,7 @@ that has never run."""
 _OF_ZOOKEEPER: Final = "version-2"
 
 
-@attrs.frozen
+@frozen
 class Identity:
     """What a folder says of itself."""
 

@@ -31,6 +31,7 @@ from coord.consensus.configuration import (
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.epochs import epoch_above
 from coord.consensus.log import EntryKind, HardState, make_entry, position_after
+from coord.frozen import frozen
 from coord.operations.refounding import refound
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.passwords import Algorithms, lockout
@@ -50,7 +51,7 @@ KEPT: Final = "before-rescue"
 """Of the subfolder that a rescue leaves; the number of the old ensemble follows."""
 
 
-@attrs.frozen
+@frozen
 class NewEnsemble:
     """The ensemble that is to begin."""
 
@@ -131,7 +132,7 @@ def _bring_forward(path: Path, later: Callable[[TreeStore], None]) -> None:
         later(tree)
 
 
-@attrs.frozen
+@frozen
 class Survivor:
     """What a rescue would go on with."""
 

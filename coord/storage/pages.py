@@ -33,9 +33,9 @@ from struct import Struct
 from time import perf_counter
 from typing import Final, NamedTuple
 
-import attrs
 from librt.strings import read_i16_le, read_i64_le
 
+from coord.frozen import frozen
 from coord.storage.checksum import verified
 from coord.storage.errors import Damaged
 
@@ -61,7 +61,7 @@ class Broken(Exception):  # noqa: N818 - never leaves this package
     """One of the properties does not hold."""
 
 
-@attrs.frozen
+@frozen
 class BTree:
     """A tree of keys in the file."""
 
@@ -83,7 +83,7 @@ class BTree:
     """Its highest page."""
 
 
-@attrs.frozen
+@frozen
 class MetaPage:
     """A state of the whole file, as one of its first two pages names it."""
 

@@ -21,6 +21,7 @@ import trio
 
 from coord import jute
 from coord.consensus.configuration import Configuration
+from coord.frozen import define
 from coord.operations.context import Backups, Caller
 from coord.operations.ensemble import is_shown
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, acl_of
@@ -40,7 +41,7 @@ ENTRIES_BYTES: Final = 256 << 10
 """So much of the log goes into one reply, or one entry that is longer."""
 
 
-@attrs.define
+@define
 class _Running:
     """The backup that is being taken."""
 

@@ -8,7 +8,7 @@ import ipaddress
 import unicodedata
 from typing import Final
 
-import attrs
+from coord.frozen import frozen
 
 HOST_LENGTH_MAX: Final = 253
 """Of any name in the DNS."""
@@ -20,7 +20,7 @@ IN_SHORT: Final = frozenset({"0", "127.1"})
 """What people type for 0.0.0.0 and 127.0.0.1. Others, as 10.0.1 for 10.0.0.1, are slips."""
 
 
-@attrs.frozen
+@frozen
 class Address:
     """A host and a port."""
 

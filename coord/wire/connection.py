@@ -16,6 +16,7 @@ import attrs
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
 from coord import jute
+from coord.frozen import frozen
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 from coord.wire.numbers import Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
@@ -76,7 +77,7 @@ SERVER_TRANSITIONS: dict[tuple[ServerState, ServerStep], ServerState] = {
 }
 
 
-@attrs.frozen
+@frozen
 class Command:
     """A four-letter word: answer with text and close the connection."""
 
@@ -243,7 +244,7 @@ CLIENT_TRANSITIONS: dict[tuple[ClientState, ClientStep], ClientState] = {
 }
 
 
-@attrs.frozen
+@frozen
 class Reply:
     """What the server answers to one request."""
 
@@ -257,7 +258,7 @@ class Reply:
     """The record that answers the op code; empty after an error."""
 
 
-@attrs.frozen
+@frozen
 class Notification:
     """What the server tells because of a watch."""
 

@@ -9,6 +9,7 @@ from typing import Any, Self, TypeVar
 import attrs
 
 from coord import jute
+from coord.frozen import frozen
 from coord.wire.numbers import OpCode
 from coord.wire.records import MultiHeader
 from coord.wire.requests import (
@@ -61,7 +62,7 @@ Part = TypeVar("Part")
 _END = jute.encode(MultiHeader(opcode=-1, done=True, error=-1))
 
 
-@attrs.frozen
+@frozen
 class MultiOperation:
     """One operation of a multi or a multiRead."""
 
@@ -71,7 +72,7 @@ class MultiOperation:
     """An instance of the class that stands there."""
 
 
-@attrs.frozen
+@frozen
 class MultiResult:
     """What became of one operation."""
 
@@ -81,7 +82,7 @@ class MultiResult:
     """An instance of the class that stands there, if one does."""
 
 
-@attrs.frozen
+@frozen
 class MultiRequest:
     """The body of multi, where all is done or nothing, and of multiRead."""
 
@@ -104,7 +105,7 @@ class MultiRequest:
         return cls(operations), end
 
 
-@attrs.frozen
+@frozen
 class MultiReply:
     """Answers multi and multiRead; the header's error is 0 even for a multi that failed."""
 

@@ -3,12 +3,11 @@
 Source: zookeeper.jute; what each number may be is in `coord.wire.numbers`.
 """
 
-import attrs
-
+from coord.frozen import frozen
 from coord.jute import Bool, Buffer, Int, Long, Text, TrailingBool
 
 
-@attrs.frozen
+@frozen
 class StatRecord:
     """What is known of a znode besides its data: 68 bytes. Source: data.Stat."""
 
@@ -36,7 +35,7 @@ class StatRecord:
     """zxid of the last creation or deletion of a child."""
 
 
-@attrs.frozen
+@frozen
 class Id:
     """Somebody, under a scheme of authentication. Source: data.Id."""
 
@@ -46,7 +45,7 @@ class Id:
     """Who, in the terms of the scheme; kazoo writes an empty one as null."""
 
 
-@attrs.frozen
+@frozen
 class Acl:
     """What somebody may do with a znode. Source: data.ACL."""
 
@@ -56,7 +55,7 @@ class Acl:
     """Who may."""
 
 
-@attrs.frozen
+@frozen
 class ClientInfo:
     """One identity of a client. Source: data.ClientInfo."""
 
@@ -66,7 +65,7 @@ class ClientInfo:
     """Who, in the terms of the scheme, without secrets."""
 
 
-@attrs.frozen
+@frozen
 class RequestHeader:
     """Begins every request but the first: 8 bytes. Source: proto.RequestHeader."""
 
@@ -76,7 +75,7 @@ class RequestHeader:
     """An `OpCode`, if it is known."""
 
 
-@attrs.frozen
+@frozen
 class ReplyHeader:
     """Begins every reply but the first, and notifications: 16 bytes. Source: proto.ReplyHeader."""
 
@@ -88,7 +87,7 @@ class ReplyHeader:
     """0, or the code of a `ZooKeeperError`; then no body follows."""
 
 
-@attrs.frozen
+@frozen
 class ConnectRequest:
     """The client's greeting: 44 or 45 bytes. Source: proto.ConnectRequest."""
 
@@ -111,7 +110,7 @@ class ConnectRequest:
         return self.read_only is not None
 
 
-@attrs.frozen
+@frozen
 class ConnectResponse:
     """The server's greeting: 36 or 37 bytes. Source: proto.ConnectResponse."""
 
@@ -127,7 +126,7 @@ class ConnectResponse:
     """Whether this replica only reads; None when the byte is left out."""
 
 
-@attrs.frozen
+@frozen
 class WatcherEvent:
     """The body of a notification. Source: proto.WatcherEvent."""
 
@@ -139,7 +138,7 @@ class WatcherEvent:
     """The znode it is about."""
 
 
-@attrs.frozen
+@frozen
 class MultiHeader:
     """Stands before each part of a multi and of its reply: 9 bytes. Source: proto.MultiHeader."""
 

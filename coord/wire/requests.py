@@ -6,15 +6,14 @@ classes without fields, replies without a body have no class. Source: zookeeper.
 
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.jute import Bool, Buffer, Bytes, Int, Items, Long, Name, Rest, Text, Vector
 from coord.wire.records import Acl, ClientInfo, StatRecord
 
 # Creating and deleting.
 
 
-@attrs.frozen
+@frozen
 class CreateRequest:
     """Make a znode; also the body of create2 and createContainer. Source: CreateRequest."""
 
@@ -28,7 +27,7 @@ class CreateRequest:
     """A `CreateFlag`."""
 
 
-@attrs.frozen
+@frozen
 class CreateReply:
     """Answers create. Source: CreateResponse."""
 
@@ -36,7 +35,7 @@ class CreateReply:
     """The path it got, number included."""
 
 
-@attrs.frozen
+@frozen
 class Create2Reply:
     """Answers create2, createContainer and createTTL. Source: Create2Response."""
 
@@ -46,7 +45,7 @@ class Create2Reply:
     """Its Stat."""
 
 
-@attrs.frozen
+@frozen
 class CreateTtlRequest(CreateRequest):
     """Make a znode that goes when it is idle and empty. Source: CreateTTLRequest."""
 
@@ -54,7 +53,7 @@ class CreateTtlRequest(CreateRequest):
     """How long it may be idle: from 1 to 2**40 - 1."""
 
 
-@attrs.frozen
+@frozen
 class DeleteRequest:
     """Remove a znode. Source: DeleteRequest."""
 
@@ -67,7 +66,7 @@ class DeleteRequest:
 # Data.
 
 
-@attrs.frozen
+@frozen
 class ExistsRequest:
     """Ask for a Stat. Source: ExistsRequest."""
 
@@ -77,7 +76,7 @@ class ExistsRequest:
     """Whether to be told of its next change, creation included."""
 
 
-@attrs.frozen
+@frozen
 class ExistsReply:
     """Answers exists. Source: ExistsResponse."""
 
@@ -85,7 +84,7 @@ class ExistsReply:
     """The znode's Stat."""
 
 
-@attrs.frozen
+@frozen
 class GetDataRequest:
     """Ask for data and Stat. Source: GetDataRequest."""
 
@@ -95,7 +94,7 @@ class GetDataRequest:
     """Whether to be told of its next change."""
 
 
-@attrs.frozen
+@frozen
 class GetDataReply:
     """Answers getData, and reconfig with the new configuration. Source: GetDataResponse."""
 
@@ -105,7 +104,7 @@ class GetDataReply:
     """The znode's Stat."""
 
 
-@attrs.frozen
+@frozen
 class SetDataRequest:
     """Replace data. Source: SetDataRequest."""
 
@@ -117,7 +116,7 @@ class SetDataRequest:
     """The version it must have; -1 for any."""
 
 
-@attrs.frozen
+@frozen
 class SetDataReply:
     """Answers setData. Source: SetDataResponse."""
 
@@ -125,7 +124,7 @@ class SetDataReply:
     """The znode's Stat after the change."""
 
 
-@attrs.frozen
+@frozen
 class CheckRequest:
     """In a multi only: demand a version. Source: CheckVersionRequest."""
 
@@ -135,7 +134,7 @@ class CheckRequest:
     """The version it must have; -1 for any."""
 
 
-@attrs.frozen
+@frozen
 class SyncRequest:
     """Wait until this replica has all that was committed before. Source: SyncRequest."""
 
@@ -143,7 +142,7 @@ class SyncRequest:
     """Of no effect; sent back as it came."""
 
 
-@attrs.frozen
+@frozen
 class SyncReply:
     """Answers sync. Source: SyncResponse."""
 
@@ -154,7 +153,7 @@ class SyncReply:
 # Children.
 
 
-@attrs.frozen
+@frozen
 class GetChildrenRequest:
     """Ask for the names of children. Source: GetChildrenRequest."""
 
@@ -164,7 +163,7 @@ class GetChildrenRequest:
     """Whether to be told when a child comes or goes."""
 
 
-@attrs.frozen
+@frozen
 class GetChildrenReply:
     """Answers getChildren. Source: GetChildrenResponse."""
 
@@ -172,7 +171,7 @@ class GetChildrenReply:
     """Their names, in any order."""
 
 
-@attrs.frozen
+@frozen
 class GetChildren2Request:
     """Ask for the names of children and the Stat of the parent. Source: GetChildren2Request."""
 
@@ -182,7 +181,7 @@ class GetChildren2Request:
     """Whether to be told when a child comes or goes."""
 
 
-@attrs.frozen
+@frozen
 class GetChildren2Reply:
     """Answers getChildren2. Source: GetChildren2Response."""
 
@@ -192,7 +191,7 @@ class GetChildren2Reply:
     """The parent's Stat."""
 
 
-@attrs.frozen
+@frozen
 class GetAllChildrenNumberRequest:
     """Ask how many descendants there are. Source: GetAllChildrenNumberRequest."""
 
@@ -200,7 +199,7 @@ class GetAllChildrenNumberRequest:
     """The znode they descend from."""
 
 
-@attrs.frozen
+@frozen
 class GetAllChildrenNumberReply:
     """Answers getAllChildrenNumber. Source: GetAllChildrenNumberResponse."""
 
@@ -208,7 +207,7 @@ class GetAllChildrenNumberReply:
     """Number of descendants."""
 
 
-@attrs.frozen
+@frozen
 class GetEphemeralsRequest:
     """Ask for the ephemeral znodes of this session. Source: GetEphemeralsRequest."""
 
@@ -216,7 +215,7 @@ class GetEphemeralsRequest:
     """What their paths begin with; null, blank or "/" for all."""
 
 
-@attrs.frozen
+@frozen
 class GetEphemeralsReply:
     """Answers getEphemerals. Source: GetEphemeralsResponse."""
 
@@ -227,7 +226,7 @@ class GetEphemeralsReply:
 # Permissions and identities.
 
 
-@attrs.frozen
+@frozen
 class GetAclRequest:
     """Ask for an ACL. Source: GetACLRequest."""
 
@@ -235,7 +234,7 @@ class GetAclRequest:
     """The znode."""
 
 
-@attrs.frozen
+@frozen
 class GetAclReply:
     """Answers getACL. Source: GetACLResponse."""
 
@@ -245,7 +244,7 @@ class GetAclReply:
     """The znode's Stat."""
 
 
-@attrs.frozen
+@frozen
 class SetAclRequest:
     """Replace an ACL. Source: SetACLRequest."""
 
@@ -257,7 +256,7 @@ class SetAclRequest:
     """The ACL version it must have; -1 for any."""
 
 
-@attrs.frozen
+@frozen
 class SetAclReply:
     """Answers setACL. Source: SetACLResponse."""
 
@@ -265,7 +264,7 @@ class SetAclReply:
     """The znode's Stat after the change."""
 
 
-@attrs.frozen
+@frozen
 class AuthRequest:
     """Add an identity to the connection; its xid is `Xid.AUTH`. Source: AuthPacket."""
 
@@ -277,7 +276,7 @@ class AuthRequest:
     """The credential, in the terms of the scheme."""
 
 
-@attrs.frozen
+@frozen
 class SaslRequest:
     """One step of SASL. Source: GetSASLRequest."""
 
@@ -285,7 +284,7 @@ class SaslRequest:
     """What the mechanism says."""
 
 
-@attrs.frozen
+@frozen
 class SaslReply:
     """Answers one step of SASL. Source: SetSASLResponse."""
 
@@ -293,12 +292,12 @@ class SaslReply:
     """What the mechanism says; null where there is no SASL."""
 
 
-@attrs.frozen
+@frozen
 class WhoAmIRequest:
     """Ask for the identities of the connection: no body."""
 
 
-@attrs.frozen
+@frozen
 class WhoAmIReply:
     """Answers whoAmI. Source: WhoAmIResponse."""
 
@@ -309,7 +308,7 @@ class WhoAmIReply:
 # Watches.
 
 
-@attrs.frozen
+@frozen
 class AddWatchRequest:
     """Set a watch that stays. Source: AddWatchRequest."""
 
@@ -319,7 +318,7 @@ class AddWatchRequest:
     """An `AddWatchMode`."""
 
 
-@attrs.frozen
+@frozen
 class CheckWatchesRequest:
     """Ask whether this connection watches. Source: CheckWatchesRequest."""
 
@@ -329,7 +328,7 @@ class CheckWatchesRequest:
     """A `WatcherType`."""
 
 
-@attrs.frozen
+@frozen
 class RemoveWatchesRequest:
     """Remove watches of this connection. Source: RemoveWatchesRequest."""
 
@@ -339,7 +338,7 @@ class RemoveWatchesRequest:
     """A `WatcherType`."""
 
 
-@attrs.frozen
+@frozen
 class SetWatchesRequest:
     """Set watches again after a reconnect; its xid is `Xid.SET_WATCHES`. Source: SetWatches."""
 
@@ -353,7 +352,7 @@ class SetWatchesRequest:
     """Paths whose children were watched."""
 
 
-@attrs.frozen
+@frozen
 class SetWatches2Request(SetWatchesRequest):
     """Set again watches that stay, too. Source: SetWatches2."""
 
@@ -366,17 +365,17 @@ class SetWatches2Request(SetWatchesRequest):
 # Sessions and the ensemble.
 
 
-@attrs.frozen
+@frozen
 class PingRequest:
     """Show that the client lives: no body; its xid is `Xid.PING`."""
 
 
-@attrs.frozen
+@frozen
 class CloseSessionRequest:
     """End the session: no body. The server closes the connection after its reply."""
 
 
-@attrs.frozen
+@frozen
 class ReconfigRequest:
     """Change the members of the ensemble; answered with `GetDataReply`. Source: ReconfigRequest."""
 
@@ -394,7 +393,7 @@ BACKUP_PIECES: Final = 8
 """So many may be asked for without waiting for the first: a far client would wait for each."""
 
 
-@attrs.frozen
+@frozen
 class BackupRequest:
     """Ask a replica of coord for a piece of a backup: one after the other, from 0 on."""
 
@@ -402,7 +401,7 @@ class BackupRequest:
     """Which one. The last BACKUP_PIECES may be asked for again."""
 
 
-@attrs.frozen
+@frozen
 class BackupReply:
     """Answers `BackupRequest`."""
 
@@ -410,7 +409,7 @@ class BackupReply:
     """The next bytes of the file; null: not ready yet, ask again soon."""
 
 
-@attrs.frozen
+@frozen
 class EntriesRequest:
     """Ask a replica of coord for entries of its log."""
 
@@ -418,7 +417,7 @@ class EntriesRequest:
     """The index of the last one that is known."""
 
 
-@attrs.frozen
+@frozen
 class EntriesReply:
     """Answers `EntriesRequest`."""
 
@@ -428,7 +427,7 @@ class EntriesReply:
     """The next ones that are applied, as `coord.consensus.log` has them; none: there are none."""
 
 
-@attrs.frozen
+@frozen
 class PlaceRequest:
     """Let a znode be as it is at other servers: for the super user, who moves an ensemble."""
 
@@ -446,7 +445,7 @@ class PlaceRequest:
     """The newest operation of the other servers so far: those that follow here are newer."""
 
 
-@attrs.frozen
+@frozen
 class AlterRequest:
     """Ask an ensemble of coord to change. `reconfig` has no room for the reasons of a refusal."""
 
@@ -456,7 +455,7 @@ class AlterRequest:
     """Only say what would be."""
 
 
-@attrs.frozen
+@frozen
 class MemberTold:
     """A member, as `AlterReply` tells of it."""
 
@@ -474,7 +473,7 @@ class MemberTold:
     """It answers and has caught up."""
 
 
-@attrs.frozen
+@frozen
 class EnsembleTold:
     """An ensemble, as `AlterReply` tells of it."""
 
@@ -488,7 +487,7 @@ class EnsembleTold:
     """Whether there is a super user."""
 
 
-@attrs.frozen
+@frozen
 class AlterReply:
     """Answers `AlterRequest`, once a change is in force."""
 
@@ -511,7 +510,7 @@ class AlterReply:
         return tuple((self.digest_algorithm.decode() or "SHA-1").split(","))
 
 
-@attrs.frozen
+@frozen
 class ErrorReply:
     """Answers addWatch, and is the part of a multi's reply that failed. Source: ErrorResponse."""
 
@@ -522,7 +521,7 @@ class ErrorReply:
 # What ZooKeeper's servers tell each other; refused when a client sends it.
 
 
-@attrs.frozen
+@frozen
 class DeleteContainerRequest:
     """Remove an empty container. Source: DeleteContainerRequest."""
 
@@ -530,7 +529,7 @@ class DeleteContainerRequest:
     """Its path as bytes."""
 
 
-@attrs.frozen
+@frozen
 class CreateSessionRequest:
     """A new session. Source: txn.CreateSessionTxn."""
 

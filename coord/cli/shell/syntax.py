@@ -3,14 +3,14 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-import attrs
+from coord.frozen import frozen
 
 
 class UsageError(Exception):
     """The command is not one; the text says how it is written."""
 
 
-@attrs.frozen
+@frozen
 class Arguments:
     """What was written after a command's name."""
 
@@ -26,7 +26,7 @@ class Arguments:
         return whole(self.values[option]) if option in self.values else default
 
 
-@attrs.frozen
+@frozen
 class ShellCommand:
     """How one command is written, and what it does."""
 

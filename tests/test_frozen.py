@@ -1,0 +1,133 @@
+"""A class whose methods are written at its first use is the class that attrs makes."""
+
+import copy
+import inspect
+import pickle
+import pydoc
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from typing import ClassVar
+
+import attrs
+import pytest
+
+from coord import frozen
+from tests.ensemble.commands import run
+
+
+def classes(decorators):
+    @decorators.frozen
+    class Point:
+        """Somewhere."""
+
+        UNIT: ClassVar[str] = "m"
+        x: int = attrs.field(validator=attrs.validators.ge(0))
+        y: int = 7
+
+    @decorators.frozen(kw_only=True)
+    class Labelled(Point):
+        label: str = attrs.field(default="", converter=str)
+
+        def __repr__(self):
+            return f"<{self.label}>"
+
+    @decorators.define(eq=False)
+    class Tally:
+        seen: list[int] = attrs.field(factory=list)
+
+    return SimpleNamespace(Point=Point, Labelled=Labelled, Tally=Tally)
+
+
+def outcome(use, made):
+    try:
+        return use(made)
+    except (AttributeError, TypeError, ValueError) as error:
+        return type(error)
+
+
+def matched(made):
+    match made.Point(1, 2):
+        case made.Point(x, y):
+            return x, y
+
+
+def unpickled(made):
+    point = made.Point.__new__(made.Point)
+    point.__setstate__({"x": 1, "y": 2})
+    return point.x, point.y
+
+
+USES = {
+    "repr": lambda made: [repr(made.Point(1)), repr(made.Labelled(1, label=2)), made.Point.UNIT],
+    "equality": lambda made: len({made.Point(1), made.Point(1), made.Labelled(1)}),
+    "identity": lambda made: len({made.Tally(), made.Tally()}),
+    "validator": lambda made: made.Labelled(-1),
+    "guard": lambda made: setattr(made.Point(1), "x", 2),
+    "no guard": lambda made: setattr(made.Tally(), "seen", []),
+    "slots": lambda made: setattr(made.Tally(), "other", 1),
+    "keywords": lambda made: made.Labelled(1, 2, "a"),
+    "help": lambda made: pydoc.render_doc(made.Labelled),
+    "dir": lambda made: [dir(made.Labelled), dir(made.Tally)],
+    "signature": lambda made: str(inspect.signature(made.Labelled)),
+    "fields": lambda made: [(each.name, each.inherited) for each in attrs.fields(made.Labelled)],
+    "subclass": lambda made: repr(
+        attrs.make_class("Deep", ["z"], (made.Tally,), kw_only=True)(z=1)
+    ),
+    "copy": lambda made: copy.deepcopy(made.Point(1)) == attrs.evolve(made.Point(2), x=1),
+    "match": matched,
+    "unpickled": unpickled,
+}
+
+
+@pytest.mark.parametrize("use", USES.values(), ids=USES.keys())
+def test_whatever_comes_first_finds_what_attrs_makes(use):
+    assert outcome(use, classes(frozen)) == outcome(use, classes(attrs))
+
+
+def test_threads_may_be_first_together():
+    start = threading.Barrier(4)
+
+    def use(made):
+        start.wait()
+        return made.Labelled(1, label=2), made.Tally().seen
+
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        with ThreadPoolExecutor(4) as pool:
+            for made in (classes(frozen) for _ in range(10)):
+                assert list(pool.map(use, [made] * 4)) == [(made.Labelled(1, label="2"), [])] * 4
+    finally:
+        sys.setswitchinterval(interval)
+
+
+def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
+    from coord.client import Acl, Id
+
+    acl = Acl(31, Id("world", "anyone"))
+    done = run(sys.executable, "-c", f"import pickle; print(pickle.loads({pickle.dumps(acl)!r}))")
+    assert done.stdout == f"{acl}\n"
+
+
+EACH_CLASS = """
+import gc, coord.cli.hold, coord.cli.shell.command, coord.client.blocking, coord.server
+from coord.frozen import _Placeholder
+
+found = [each for each in gc.get_objects() if isinstance(each, _Placeholder)]
+twins = {each._cls: each._make_twin for each in found}
+assert len(twins) > 100
+for cls, make_twin in twins.items():
+    twin = make_twin()
+    cls.__attrs_attrs__
+    assert (cls.__slots__, vars(cls).keys()) == (twin.__slots__, vars(twin).keys()), cls
+    for each in vars(cls).values():
+        code = getattr(getattr(each, "fget", each), "__code__", None)
+        assert code is None or "__class__" not in code.co_freevars, f"{cls} uses super()"
+"""
+
+
+def test_no_class_of_coord_needs_the_decorator_of_attrs():
+    done = run(sys.executable, "-c", EACH_CLASS)
+    assert done.returncode == 0, done.stderr
