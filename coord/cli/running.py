@@ -66,11 +66,13 @@ class Running(abc.ABC):
 
     def main(self) -> NoReturn:
         """Run it, and end this process with the exit status."""
-        hangups: Hangups = click.get_current_context().obj
-        self._has_hung_up = hangups.take
         if self.command:
             refuse_missing(self.command)
-            hangups.keep_nohup()
+        if context := click.get_current_context(silent=True):
+            hangups: Hangups = context.obj
+            self._has_hung_up = hangups.take
+            if self.command:
+                hangups.keep_nohup()
         try:
             sys.exit(trio.run(self.run))
         except KeyboardInterrupt:
