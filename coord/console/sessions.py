@@ -14,6 +14,8 @@ PATHS_MAX: Final = 20
 
 NAMES_AT_ONCE: Final = 500
 """Are gone through in one step."""
+LONG_PATH_BYTES: Final = 1000
+"""So many bytes of paths count as one more path."""
 
 
 def first_ephemerals(status: Status) -> Iterator[tuple[int, list[str]]]:
@@ -22,7 +24,7 @@ def first_ephemerals(status: Status) -> Iterator[tuple[int, list[str]]]:
     try:
         for session, paths in listing:
             yield session, [path.decode(errors="replace") for path in paths[:left]]
-            left -= 1 + len(paths)
+            left -= 1 + len(paths) + sum(map(len, paths)) // LONG_PATH_BYTES
             if left <= 0:
                 return
     finally:

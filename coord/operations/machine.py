@@ -26,7 +26,7 @@ from coord.operations.ensemble import configuration_text
 from coord.operations.layout import BODY_AT, PairLayout
 from coord.operations.nodes import UNSETTLED
 from coord.operations.queries import foresee
-from coord.operations.slices import BUDGET, SLICE_NAMES, Budget, Slices
+from coord.operations.slices import BUDGET, Budget, Slices, next_slice
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, reaping
 from coord.state.genesis import FOURTH_RULES, THIRD_RULES, Settings
@@ -303,9 +303,9 @@ class StateMachine:
         for session_id in sorted(self._sessions.living()):
             listing = self._sessions.ephemeral_listing(session_id)
             try:
-                rows = listing.take(SLICE_NAMES)
+                rows = next_slice(listing)
                 yield session_id, [path_in(row) for row in rows]
-                while rows := listing.take(SLICE_NAMES):
+                while rows := next_slice(listing):
                     yield session_id, [path_in(row) for row in rows]
             finally:
                 listing.close()

@@ -14,7 +14,15 @@ from librt.strings import BytesWriter, read_i32_be, write_i32_be
 
 from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, PairLayout, RequestLayout
-from coord.operations.slices import SLICE_NAMES, SLICE_PATHS, Slices, check_size, tally
+from coord.operations.slices import (
+    FEW_NAMES,
+    SLICE_NAMES,
+    SLICE_PATHS,
+    Slices,
+    check_size,
+    next_slice,
+    tally,
+)
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
@@ -99,19 +107,14 @@ def get_children(view: ReadView, caller: Caller, needs: int, frame: bytes) -> by
     """Answer with the names of the children."""
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
     record = _readable(view, caller, needs, path)
-    if znode.children_of(record) > SLICE_NAMES:
-        return _sliced_children(view, caller, path, watch, b"")
-    return _children(view, caller, path, watch)
+    return _children(view, caller, path, watch, znode.children_of(record), b"")
 
 
 def get_children2(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes | Slices:
     """Answer with the names of the children and the parent's Stat."""
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
     record = _readable(view, caller, needs, path)
-    stat = record[-STAT_SIZE:]
-    if znode.children_of(record) > SLICE_NAMES:
-        return _sliced_children(view, caller, path, watch, stat)
-    return _children(view, caller, path, watch) + stat
+    return _children(view, caller, path, watch, znode.children_of(record), record[-STAT_SIZE:])
 
 
 def get_all_children_number(
@@ -131,21 +134,36 @@ def get_ephemerals(view: ReadView, caller: Caller, _needs: int, frame: bytes) ->
     prefix: bytes = _PREFIX.fields(frame, BODY_AT)[0][4:]
     if prefix.strip() in (b"", ROOT):
         prefix = b""
-    listing = view.sessions.ephemeral_listing(caller.session_id)
-    paths = listing.take(SLICE_NAMES)
-    listing.close()
-    if len(paths) == SLICE_NAMES:
+    paths = _in_one_slice(view.sessions.ephemeral_listing(caller.session_id))
+    if paths is None:
         return _sliced_ephemerals(view, caller, prefix)
     paths = sorted(_paths_in(paths, prefix))
     return len(paths).to_bytes(4, "big") + _packed(paths)
 
 
-def _children(view: ReadView, caller: Caller, path: bytes, watch: int) -> bytes:
-    """Return the names as they go out."""
-    names = view.store.children(path or ROOT)
+def _children(
+    view: ReadView, caller: Caller, path: bytes, watch: int, count: int, stat: bytes
+) -> bytes | Slices:
+    """Return the names of so many children as they go out, and what follows them."""
+    names: list[bytes] | None = None
+    if count <= FEW_NAMES:
+        names = view.store.children(path or ROOT)
+    elif count <= SLICE_NAMES:
+        names = _in_one_slice(view.store.listing(path or ROOT))
+    if names is None:
+        return _sliced_children(view, caller, path, watch, stat)
     if watch:
         view.watches.add(caller.watcher, path, _CHILDREN)
-    return len(names).to_bytes(4, "big") + _packed(names)
+    return len(names).to_bytes(4, "big") + _packed(names) + stat
+
+
+def _in_one_slice(listing: Listing) -> list[bytes] | None:
+    """Return all values, and close the listing; None: they are more than a slice."""
+    try:
+        values = next_slice(listing)
+        return None if listing.take(1) else values
+    finally:
+        listing.close()
 
 
 def _sliced_children(
@@ -192,13 +210,13 @@ def _sliced(listing: Listing, end: bytes, prefix: bytes | None = None) -> Slices
     """
     parts, count, size = [b""], 0, 0
     try:
-        while rows := listing.take(SLICE_NAMES):
+        while rows := next_slice(listing):
             names = rows if prefix is None else _paths_in(rows, prefix)
             parts.append(_packed(names))
             count += len(names)
             size += len(parts[-1])
             check_size(size)
-            yield
+            yield size
     finally:
         listing.close()
     parts[0] = count.to_bytes(4, "big")

@@ -11,18 +11,23 @@ Writes have a `Budget`. Rules for reads:
 
 from collections.abc import Generator
 from contextlib import closing
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
 from coord.state.record import data_length_of
-from coord.state.store import Store
+from coord.state.store import Listing, Store
 from coord.wire.errors import MarshallingError
 
-Slices = Generator[None, None, list[bytes]]
+Slices = Generator[Any, None, list[bytes]]
+"""One that gathers much yields how many bytes it holds by now; others yield None."""
 
 SLICE_NAMES: Final = 5_000
 """Names that are listed in one go."""
+SLICE_BYTES: Final = 2 << 20
+"""Or fewer, where they have so many bytes: a name may be as long as a request."""
+FEW_NAMES: Final = 16
+"""So many are taken without a look at their lengths."""
 SLICE_PATHS: Final = 500
 """Paths that are looked up in one go; each may have to be read from the disk."""
 REPLY_BYTES_MAX: Final = 64 << 20
@@ -76,6 +81,16 @@ def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, 
                 work = 0
                 yield None
     yield nodes, size
+
+
+def next_slice(listing: Listing) -> list[bytes]:
+    """Return as many values as one slice may have; none when there are no more."""
+    values: list[bytes] = []
+    size = 0
+    while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, SLICE_NAMES - len(values)))):
+        values += few
+        size += sum(map(len, few))
+    return values
 
 
 def check_size(size: int) -> None:

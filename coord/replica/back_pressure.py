@@ -170,20 +170,20 @@ class BackPressure:
         return (
             not connection.is_full(self.portion)
             and connection.sync is None
-            and not (connection.queue and self._has_many_writes())
+            and not (connection.queue and self.has_many_writes)
         )
 
-    def _has_many_writes(self) -> bool:
-        return self._origin.pending_bytes > self.pending_bytes_max or self.are_outstanding
-
     @property
-    def are_outstanding(self) -> bool:
+    def has_many_writes(self) -> bool:
         """Whether so many writes wait to be applied that who has one there begins no other."""
-        return 0 < self.outstanding_max <= len(self._origin.pending)
+        origin = self._origin
+        return origin.pending_bytes > self.pending_bytes_max or (
+            0 < self.outstanding_max <= len(origin.pending)
+        )
 
     def _has_too_much(self, connection: Connection) -> bool:
         """Whether all together have asked too much, and this client has a part in that."""
-        if connection.queue and self._has_many_writes():
+        if connection.queue and self.has_many_writes:
             return True
         return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
 

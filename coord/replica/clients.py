@@ -388,7 +388,7 @@ class Clients(Audience):
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
         queue = connection.queue
         if queue and (
-            self.back_pressure.are_outstanding
+            self.back_pressure.has_many_writes
             or (type(queue[-1]) is bytes and not self._stands_behind_little(request))
             or (opcode in (DELETE, SET_ACL) and not self._touches_little(request, frame))
         ):

@@ -9,7 +9,7 @@ A long reply is made slice by slice, while the loop serves others between two sl
    whole and most of what was sent is taken: a client has one such reply at a time, but for those
    that stood behind writes of its own already (`SLICED_MAX` of them).
 3. All of them have their turns one after the other: a list of ten thousand names does not wait for
-   one of a million.
+   one of a million, unless all together hold too much.
 4. A connection that is closed drops its slices at once, and what they hold.
 """
 
@@ -27,6 +27,8 @@ FINISH_MS: Final = 10_000
 """A client that does not take its last reply by then is cut without it."""
 UNDER_WAY_MAX: Final = 32
 """With so many in the making, further ones wait, unbegun: each may hold a view of the tree."""
+GATHERED_BYTES_MAX: Final = 64 << 20
+"""When those in the making hold so much, the longest of them is finished first."""
 SLICED_MAX: Final = 4
 """A client with more of them unanswered is cut off."""
 
@@ -64,11 +66,12 @@ NOWHERE: Final = Nowhere()
 class SlicedReply:
     """A reply that is being built, in the place that it will have among what is sent."""
 
-    __slots__ = ("outbox", "parts", "slices")
+    __slots__ = ("gathered_bytes", "outbox", "parts", "slices")
 
     def __init__(self, outbox: "Outbox", slices: Slices) -> None:
         self.outbox = outbox
         self.slices = slices
+        self.gathered_bytes = 0
         self.parts: list[bytes] | None = None
         """What is to be sent; None while it is not whole."""
 
@@ -284,13 +287,18 @@ class SlicedReplies:
 
     def make_slice(self) -> None:
         """Go on with the one whose turn it is."""
-        self._make_slice(self._under_way.popleft())
+        under_way = self._under_way
+        reply = under_way[0]
+        if sum([each.gathered_bytes for each in under_way]) > GATHERED_BYTES_MAX:
+            reply = max(under_way, key=lambda each: each.gathered_bytes)
+        under_way.remove(reply)
+        self._make_slice(reply)
 
     def _make_slice(self, reply: SlicedReply) -> None:
         if reply.outbox.cut:
             return
         try:
-            next(reply.slices)
+            reply.gathered_bytes = next(reply.slices) or 0
         except StopIteration as done:
             reply.parts = done.value
             reply.outbox.release()

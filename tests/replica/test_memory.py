@@ -157,3 +157,11 @@ def test_long_writes_wait_in_the_network_while_very_many_are_not_applied(served)
     served.commit()
     pass_time(served, 100)
     assert not any(client.connection.paused for client in clients)
+
+
+def test_short_writes_of_a_client_with_long_identities_count_with_those(served, client):
+    served.clients.back_pressure.pending_bytes_max = MIB
+    client.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"u" * 7000 + b":secret"), xid=-4)
+    write = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", b"", -1))
+    client.ask([write] * 2000)
+    assert MIB < served.clients.origin.pending_bytes < MIB + 8000

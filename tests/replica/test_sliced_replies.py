@@ -344,7 +344,7 @@ def test_set_watches_on_many_paths_tells_what_was_missed_before_its_reply(served
 def test_very_many_ephemerals_are_listed_in_slices():
     served = Served()
     owner = served.attached()
-    paths = [f"/e{number:05}" for number in range(SLICE_NAMES)]
+    paths = [f"/e{number:05}" for number in range(SLICE_NAMES + 1)]
     for path in paths:
         owner.create(path, flags=EPHEMERAL)
     served.commit()
@@ -354,3 +354,31 @@ def test_very_many_ephemerals_are_listed_in_slices():
     finish(served)
     ((_, _, body),) = owner.replies()
     assert sorted(jute.decode_all(r.GetEphemeralsReply, body).paths) == paths
+
+
+def test_few_children_with_long_names_are_listed_in_slices_too(served, client, store):
+    fill(served, store, "/long", [f"{number:0100000}" for number in range(100)])
+    store.taken = 0
+    xid = children(client, "/long")
+    assert store.taken < 100
+    finish(served)
+    [(answered, error, body)] = client.replies()
+    assert (answered, error, unpack_from(">i", body)[0]) == (xid, 0, 100)
+
+
+def test_long_replies_that_hold_much_together_are_finished_one_by_one(served):
+    held: dict[int, int] = {}
+
+    def gathering(number: int) -> Slices:
+        for size in range(0, REPLY_BYTES_MAX, 1 << 20):
+            held[number] = size
+            yield size
+        del held[number]
+        return []
+
+    sliced = served.clients.back_pressure.sliced
+    for number in range(UNDER_WAY_MAX):
+        sliced.begin(served.attached().connection, gathering(number))
+    while sliced:
+        assert sum(held.values()) <= 2 * REPLY_BYTES_MAX
+        sliced.make_slice()
