@@ -25,8 +25,8 @@ from coord.operations.context import Audience, Backups, Caller, Context, Login, 
 from coord.operations.ensemble import configuration_text
 from coord.operations.layout import BODY_AT, PairLayout
 from coord.operations.nodes import UNSETTLED
-from coord.operations.queries import foresee
-from coord.operations.slices import BUDGET, Budget, Slices, next_slice
+from coord.operations.queries import foresee, next_slice
+from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, reaping
 from coord.state.genesis import FOURTH_RULES, THIRD_RULES, Settings

@@ -16,11 +16,11 @@ from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, PairLayout, RequestLayout
 from coord.operations.slices import (
     FEW_NAMES,
+    SLICE_BYTES,
     SLICE_NAMES,
     SLICE_PATHS,
     Slices,
     check_size,
-    next_slice,
     tally,
 )
 from coord.state import record as znode
@@ -155,6 +155,16 @@ def _children(
     if watch:
         view.watches.add(caller.watcher, path, _CHILDREN)
     return len(names).to_bytes(4, "big") + _packed(names) + stat
+
+
+def next_slice(listing: Listing) -> list[bytes]:
+    """Return as many values as one slice may have; none when there are no more."""
+    values: list[bytes] = []
+    size = 0
+    while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, SLICE_NAMES - len(values)))):
+        values += few
+        size += sum(map(len, few))
+    return values
 
 
 def _in_one_slice(listing: Listing) -> list[bytes] | None:

@@ -16,7 +16,7 @@ from typing import Any, Final
 import attrs
 
 from coord.state.record import data_length_of
-from coord.state.store import Listing, Store
+from coord.state.store import Store
 from coord.wire.errors import MarshallingError
 
 Slices = Generator[Any, None, list[bytes]]
@@ -81,16 +81,6 @@ def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, 
                 work = 0
                 yield None
     yield nodes, size
-
-
-def next_slice(listing: Listing) -> list[bytes]:
-    """Return as many values as one slice may have; none when there are no more."""
-    values: list[bytes] = []
-    size = 0
-    while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, SLICE_NAMES - len(values)))):
-        values += few
-        size += sum(map(len, few))
-    return values
 
 
 def check_size(size: int) -> None:
