@@ -32,14 +32,14 @@ async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) 
     return reply
 
 
-async def log_entries(zk: Client, after: int) -> EntriesReply:
+async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesReply:
     """Return the next entries of the ensemble's log behind this one; none: there are none yet.
 
     Raises NoAuth, Unimplemented where the server is none of coord's or an older one, BadArguments
     when it does not have them any more.
     """
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after))
+    reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after, rehearsed_s))
     return reply
 
 

@@ -375,6 +375,7 @@ class Server:
             disk_hangs=self._reporter.disk_hangs,
             files_gone=bool(self._open_files.warning),
             followed_until_s=self.backups.followed_until_s,
+            rehearsed_s=self.backups.rehearsed_s,
         )
 
 

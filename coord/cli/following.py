@@ -18,6 +18,7 @@ from coord.client.servers import await_names
 from coord.storage.archive import ArchiveWriter, GapError, Stretch, stretches_in
 from coord.storage.archive_files import Damage
 from coord.storage.archive_scrub import ArchiveScrub
+from coord.storage.rehearsal import rehearsed_s
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
@@ -60,6 +61,8 @@ class Following:
         """The last backup that was made because entries were missing, and when; 0: none."""
         self._due_s = trio.current_time() + self._wait_s()
         """When another backup is made."""
+        self._rehearsed_s = rehearsed_s(archive.folder)
+        """What the replica is told for its metrics."""
         self._cut: list[Stretch] = []
         """The stretches that damage has ended, until their entries are asked for again."""
 
@@ -79,7 +82,7 @@ class Following:
             if self._cut:
                 await self._fetch_again()
             try:
-                reply = await log_entries(self._zk, archive.position.index)
+                reply = await log_entries(self._zk, archive.position.index, self._rehearsed_s)
                 archive.append(reply.ensemble, reply.entries)
             except (GapError, BadArguments):
                 await self._bridge_gap()
@@ -101,6 +104,7 @@ class Following:
             if found or is_first:  # only the entries tell of a lost log that had no receipt
                 await self._mend(found)
             is_first = False
+            self._rehearsed_s = rehearsed_s(self._archive.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
 
     async def _mend(self, found: list[Damage]) -> None:

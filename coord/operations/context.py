@@ -93,7 +93,7 @@ class Backups(ABC):
         raise NotImplementedError
 
     @abstractmethod
-    def entries(self, after: int) -> EntriesReply:
+    def entries(self, after: int, rehearsed_s: int = 0) -> EntriesReply:
         """Return the next applied entries of the log; raises BadArguments when they are gone."""
         raise NotImplementedError
 

@@ -89,12 +89,12 @@ def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
 
 def entries(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Answer with entries of the log, for the super user alone: they tell what everybody writes."""
-    request = decoded(EntriesRequest, frame)
+    request = decoded(EntriesRequest, frame + bytes(8))  # an older follower tells no rehearsal
     if view.backups is None:
         raise Unimplemented
     if SUPER not in caller.identities:
         raise NoAuth
-    return jute.encode(view.backups.entries(request.after))
+    return jute.encode(view.backups.entries(request.after, request.rehearsed_s))
 
 
 def is_shown(acl: bytes, identities: tuple[Id, ...]) -> bool:

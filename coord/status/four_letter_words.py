@@ -312,6 +312,7 @@ def _own_figures(status: Status) -> list[tuple[str, Value]]:
         ("coord_writes_refused", int(room.is_refused)),
         ("coord_refusals_total", status.total.refused),
         ("coord_backup_until_seconds", status.followed_until_s),
+        ("coord_backup_rehearsed_seconds", status.rehearsed_s),
     ]
 
 

@@ -175,6 +175,10 @@ TOLD: Final[dict[str, tuple[Kind, str]]] = {
         "gauge",
         "Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here.",
     ),
+    "coord_backup_rehearsed_seconds": (
+        "gauge",
+        "When the follower's folder was last restored in a rehearsal, since 1970; 0: not known.",
+    ),
     "coord_majority_lag": ("gauge", "Leader: committed entries that no majority has stored."),
 }
 """The figures of `mntr` that are metrics: type, help."""

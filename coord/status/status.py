@@ -229,6 +229,8 @@ class Status:
     """Whether files of the data folder were deleted, moved or replaced since the start."""
     followed_until_s: int = 0
     """Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here."""
+    rehearsed_s: int = 0
+    """When a restore of its folder was last rehearsed, since 1970; 0: it has told of none here."""
 
     @property
     def pending_syncs(self) -> int:

@@ -67,6 +67,8 @@ class LiveBackups(Backups):
         self._running: _Running | None = None
         self.followed_until_s = 0
         """Up to when who follows has all that was written, since 1970; 0: nobody follows here."""
+        self.rehearsed_s = 0
+        """When a restore was last rehearsed, as a follower has told, since 1970; 0: none has."""
         self._followed_s = self._fed_s = -math.inf
         """When who follows asked last, and when that was told all there is, or some of it."""
         self._offered = 0, 0
@@ -103,7 +105,7 @@ class LiveBackups(Backups):
             raise BadArguments
         return running.pieces[-1 - back]
 
-    def entries(self, after: int) -> EntriesReply:
+    def entries(self, after: int, rehearsed_s: int = 0) -> EntriesReply:
         """Return the next applied entries of the log; raises BadArguments when they are gone.
 
         And OperationTimeout when the disk does not take them: then another replica has them.
@@ -119,6 +121,7 @@ class LiveBackups(Backups):
         elif self._followed_s - self._fed_s > FLUSHED_WITHIN_S:
             raise OperationTimeout
         self._note_follower(after)
+        self.rehearsed_s = rehearsed_s or self.rehearsed_s
         configuration = self._checkpointer.configuration
         ensemble = Configuration.decode(configuration).ensemble if configuration else 0
         return EntriesReply(ensemble, tuple(jute.encode(without_key(entry)) for entry in found))

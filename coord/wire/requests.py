@@ -415,6 +415,11 @@ class EntriesRequest:
 
     after: Long
     """The index of the last one that is known."""
+    rehearsed_s: Long = 0
+    """When a restore of the asker's folder was last rehearsed, since 1970; 0: never.
+
+    Older followers leave it out, and older replicas ignore it.
+    """
 
 
 @frozen

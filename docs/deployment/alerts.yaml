@@ -63,6 +63,15 @@ groups:
         expr: time() - max by (job) (max_over_time(clamp_max(coord_backup_until_seconds, time())[7d:5m]) > 0) > 600
         annotations:
           summary: "`coord backup --follow` has nothing of the last {{ $value | humanizeDuration }}: look at its log and its disk"
+      - alert: CoordRehearsalOverdue
+        expr: max by (job) (max_over_time(coord_backup_rehearsed_seconds[1h])) > 0 < time() - 2 * 86400
+        annotations:
+          summary: "the last good rehearsal of a restore was at {{ $value | humanizeTimestamp }}: run `coord backup check --rehearse` on the follower's folder"
+      - alert: CoordNeverRehearsed
+        expr: max by (job) (max_over_time(coord_backup_rehearsed_seconds[1h])) == 0 and max by (job) (max_over_time(coord_backup_until_seconds[1h])) > 0
+        for: 2d
+        annotations:
+          summary: "no restore of the followed backup was ever rehearsed: run `coord backup check --rehearse` on its folder every day, as coord-rehearsal.timer does"
       - alert: CoordWarning
         expr: coord_warnings > 0
         for: 10m

@@ -1,6 +1,7 @@
 """Backups of a tree that is served: who may take one, and whose turn it is."""
 
 from contextlib import asynccontextmanager, closing
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -13,15 +14,19 @@ from coord.cli.backup import backup
 from coord.cli.following import Following, Habits
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogEntry, LogPosition
+from coord.operations import ensemble
+from coord.operations.layout import BODY_AT
+from coord.state.permissions import SUPER
 from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
 from coord.storage.catch_up import flush_all
+from coord.storage.rehearsal import note_rehearsal
 from coord.tasks.backups import FLUSHED_WITHIN_S, IDLE_S, LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.log_retention import LOG_KEPT_ENTRIES
 from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.numbers import OpCode
-from coord.wire.requests import BackupRequest, EntriesRequest
+from coord.wire.requests import BackupRequest, EntriesReply, EntriesRequest
 from tests.operations.server import SETTINGS
 from tests.state.trees import SETTINGS as NO_SUPER
 from tests.storage.survivors import StoredReplica
@@ -370,3 +375,19 @@ async def test_writes_that_the_ensemble_lacks_too_are_named_and_their_log_is_kep
     assert log.read_bytes().startswith(damaged)
     assert [each.loss is None for each in stretches_in(mending.folder)] == [False, True]
     assert mending.check().exit_code == 1
+
+
+async def test_a_follower_tells_its_replica_of_the_last_rehearsal(mending):
+    backups = mending.replica.server.machine._view.backups
+    async with mending.following():
+        for time_s in (1_700_000_000, 1_700_086_400):
+            note_rehearsal(mending.folder, time_s)
+            await mending.until(lambda wanted=time_s: backups.rehearsed_s == wanted)
+    assert len(list(mending.folder.glob("*.rehearsed"))) == 1
+
+
+async def test_an_older_follower_tells_of_none_and_is_answered(guarded):
+    guarded.run("auth digest super:test")
+    view, caller = guarded.server.machine._view, SimpleNamespace(identities=(SUPER,))
+    reply = ensemble.entries(view, caller, 0, bytes(BODY_AT) + (2).to_bytes(8))
+    assert len(jute.decode_all(EntriesReply, reply).entries) == 1
