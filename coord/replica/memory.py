@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.replica.connections import PARKED_BYTES, Connection, host_of
+from coord.replica.outbox import OUTBOX_BYTES_MAX
 from coord.state.watches import WatchTable
 
 CLIENTS_BYTES_MAX: Final = 1 << 30
@@ -86,6 +87,9 @@ class MemoryBudget:
         return freed_bytes
 
     def _size_of(self, connection: Connection) -> int:
+        if not connection.timeout_ms and connection.outbox_bytes_max > OUTBOX_BYTES_MAX:
+            # An operator's long list: there is one at a time, and no client is closed for it.
+            return base_bytes(connection)
         protocol = connection.protocol
         requests_bytes = (
             protocol.kept_bytes

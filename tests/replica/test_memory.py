@@ -5,6 +5,7 @@ from struct import pack
 import pytest
 
 from coord import jute
+from coord.operations.slices import Slices
 from coord.replica.long_requests import ARRIVAL_MS, BACKLOG_BYTES, ROOM_BYTES, STEP_BYTES, STEP_MS
 from coord.state.watches import BUDGET_BYTES
 from coord.wire import requests as r
@@ -52,6 +53,22 @@ def test_unread_replies_count(served, client):
     for reader in readers:
         reader.get("/large")
     assert sum(reader.connection.outbox_bytes for reader in readers) <= 4 * MIB
+    assert not client.is_cut
+
+
+def test_no_client_is_closed_for_the_list_that_an_operator_asks_for(served, client):
+    def listing(_word: str) -> Slices:
+        yield
+        return [bytes(MIB // 2)]
+
+    served.clients.memory.bytes_max = MIB
+    watch(client, 900)
+    operator = ServedClient(served, "10.0.0.2")
+    served.clients.received(operator.connection, b"wchc")
+    served.clients.answer_commands(listing)
+    served.clients.back_pressure.go_on()
+    served.clients.memory.grown(operator.connection.outbox_bytes)
+    assert operator.connection.outbox_bytes == MIB // 2
     assert not client.is_cut
 
 
