@@ -341,7 +341,7 @@ class Errand:
         self._tell(outcome)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class ReadErrand(Errand):
     """One that is a single read: sent without a task, if nothing stands in the way."""
 

@@ -16,9 +16,8 @@ import os
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, Final, Literal, TypedDict, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, TypeVar, cast, get_args
 from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
@@ -28,10 +27,16 @@ from coord.client.errors import Telling
 from coord.client.session import Prove
 from coord.duration import seconds_of
 from coord.frozen import frozen
+from coord.lazy import LazyModule, lazy_pattern
 from coord.location import located
 from coord.pem import Renewed, pem_faults
 from coord.textfile import read_toml
 from coord.wire.address import Address, certified_name
+
+if TYPE_CHECKING:
+    import difflib
+else:
+    difflib = LazyModule("difflib")
 
 Given = TypeVar("Given")
 Value = TypeVar("Value")
@@ -116,24 +121,26 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
 PORT: Final = 2181
 """The port of a server that names none."""
 
-_BETWEEN: Final = re.compile(r"[\s,;]+")
+_BETWEEN: Final = lazy_pattern(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
 """Quotes that were left where a text was taken from, and the mark at the beginning of a file."""
-_SCHEME: Final = re.compile(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
-_ANY_SCHEME: Final = re.compile(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
+_SCHEME: Final = lazy_pattern(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
+_ANY_SCHEME: Final = lazy_pattern(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
 _SETTING: Final = (
     r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove)="
 )
 _SLIPS: Final = {
-    re.compile(r"[?#]|&\w+="): "begins settings or a comment",
-    re.compile(r"\$[{(]|\$[A-Z_]{2}|\{\{|%[A-Z_]{3,}%"): "begins a variable that nobody filled in",
-    re.compile(r"[\\\u2018\u2019\u201c\u201d]"): "is left over from quoting",
-    re.compile("[\uff03\uff06\uff0c\uff0f\uff1b\uff1f]"): "only looks like a separator",
+    lazy_pattern(r"[?#]|&\w+="): "begins settings or a comment",
+    lazy_pattern(
+        r"\$[{(]|\$[A-Z_]{2}|\{\{|%[A-Z_]{3,}%"
+    ): "begins a variable that nobody filled in",
+    lazy_pattern(r"[\\\u2018\u2019\u201c\u201d]"): "is left over from quoting",
+    lazy_pattern("[\uff03\uff06\uff0c\uff0f\uff1b\uff1f]"): "only looks like a separator",
 }
 """What may stand in the name of a znode, but in a chroot is a slip unless it is escaped."""
-_UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
+_UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
 """What Python calls printable, though it shows nothing, or stands for bytes that were no text."""
-_SERVICE: Final = re.compile(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
+_SERVICE: Final = lazy_pattern(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
 @frozen
@@ -367,7 +374,7 @@ PREFIX: Final = "COORD_"
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_")
 """How those go on that are no client's: for builds, tests and replicas, and what the commands tell
 the programs they run."""
-_OF_A_SERVICE: Final = re.compile(
+_OF_A_SERVICE: Final = lazy_pattern(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
 """What Kubernetes and Docker say of a service, less two that only their values tell."""
@@ -383,7 +390,7 @@ def written(environ: Mapping[str, str], known: Collection[str]) -> tuple[dict[st
     for name, text in _ours(environ):
         key = name.removeprefix(PREFIX).lower()
         if key not in known:
-            near = get_close_matches(key, known, 1)
+            near = difflib.get_close_matches(key, known, 1)
             hint = f"; is {PREFIX}{near[0].upper()} meant?" if near else ""
             unknown.append(f"{name}: there is no such setting{hint}")
         elif value := meant(text, is_secret=key == "auth"):

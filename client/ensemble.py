@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterator
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed
 from coord.client.watches import Watch
+from coord.lazy import lazy_pattern
 from coord.wire.address import Address
 from coord.wire.errors import ZooKeeperError
 
 CONFIG = "/zookeeper/config"
 
-SERVER = re.compile(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
+SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
 """Its host for other servers, that for clients, if it has one of its own, and their port."""
 
 _log = logging.getLogger("client.ensemble")

@@ -10,7 +10,6 @@ named as well.
 
 import logging
 import sys
-import sysconfig
 import threading
 import time
 import traceback
@@ -23,7 +22,7 @@ import trio
 PATIENCE_SECONDS = 1.0
 """How long Trio may stand still, and a body go on; who looks does so as often."""
 
-_STDLIB = sysconfig.get_path("stdlib")
+_STDLIB = str(Path(threading.__file__).parent)
 _LOOPS = (str(Path(trio.__file__).parent), str(Path(_STDLIB, "asyncio")))
 """Where the code is that runs tasks."""
 _INSTALLED = ("site-packages", "dist-packages")

@@ -24,20 +24,24 @@ A znode that is deleted and made anew begins with version 0 again: a change that
 of the one may replace version 0 of the other.
 """
 
-import json
 from collections.abc import Callable, Mapping, Sequence, Set
-from dataclasses import is_dataclass
 from enum import Enum
 from functools import partial
 from inspect import isabstract, isawaitable
 from traceback import walk_tb
-from typing import Any, Generic, Literal, TypeVar, cast, get_args, get_origin, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Literal,
+    TypeVar,
+    cast,
+    get_args,
+    get_origin,
+    overload,
+)
 
 import attrs
-import cattrs
-from cattrs.errors import AttributeValidationNote
-from cattrs.gen import make_mapping_structure_fn
-from cattrs.preconf.json import JsonConverter, make_converter
 
 from coord.client import lost_replies
 from coord.client.calls import Calls
@@ -50,9 +54,21 @@ from coord.client.transactions import Guard, demanded
 from coord.client.watches import Iteration, Watch
 from coord.client.znodes import Stat
 from coord.frozen import frozen
+from coord.lazy import LazyModule
 from coord.wire.errors import BadVersion
 from coord.wire.multi import MultiOperation
 from coord.wire.records import Acl
+
+if TYPE_CHECKING:
+    import dataclasses
+    import json
+
+    import cattrs
+    import cattrs.preconf.json
+else:  # they take a tenth of a program's start, and most programs have no typed znode
+    cattrs = LazyModule("cattrs", "preconf.json")
+    dataclasses = LazyModule("dataclasses")
+    json = LazyModule("json")
 
 T = TypeVar("T")
 
@@ -78,7 +94,7 @@ class BadData(Telling, ValueError):  # noqa: N818  (named after what is there)
         """All that is wrong, each with the key it is about."""
 
 
-def strict_converter() -> JsonConverter:
+def strict_converter() -> "cattrs.preconf.json.JsonConverter":
     """Return a new converter like that of `JSON`, for hooks of one's own.
 
         converter = strict_converter()
@@ -87,7 +103,7 @@ def strict_converter() -> JsonConverter:
 
     What it lacks a hook for is StructureHandlerNotFoundError when it is first met.
     """
-    converter = make_converter(forbid_extra_keys=True, detailed_validation=True)
+    converter = cattrs.preconf.json.make_converter(forbid_extra_keys=True, detailed_validation=True)
 
     def plain(kind: type, accepted: tuple[type, ...]) -> None:
         def structure(value: object, _cls: type) -> Any:
@@ -112,7 +128,7 @@ def strict_converter() -> JsonConverter:
 
 
 def _made_of(
-    converter: JsonConverter,
+    converter: "cattrs.Converter",
     concerns: Callable[[Any], bool],
     accepted: tuple[type, ...],
     make: Callable[[Any], Structure] | None,
@@ -154,9 +170,9 @@ def _is_mapping(cls: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, Mapping)
 
 
-def _mapping(converter: JsonConverter, cls: Any) -> Structure:
+def _mapping(converter: "cattrs.Converter", cls: Any) -> Structure:
     kind = get_origin(cls) or cls
-    return make_mapping_structure_fn(cls, converter, dict if isabstract(kind) else kind)
+    return cattrs.gen.make_mapping_structure_fn(cls, converter, dict if isabstract(kind) else kind)
 
 
 def _is_choice(cls: Any) -> bool:
@@ -170,7 +186,7 @@ def _choose(value: object, cls: Any) -> Any:
     raise ValueError(f"{' or '.join(map(repr, get_args(cls)))} is needed, not {value!r}")
 
 
-def _record(converter: JsonConverter, cls: Any) -> Structure:
+def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
     make: Structure = converter.gen_structure_attrs_fromdict(cls)
 
     def structure(value: object, cls: Any) -> Any:
@@ -182,7 +198,9 @@ def _record(converter: JsonConverter, cls: Any) -> Structure:
     return structure
 
 
-def _at_their_fields(error: cattrs.ClassValidationError, cls: Any) -> cattrs.ClassValidationError:
+def _at_their_fields(
+    error: "cattrs.ClassValidationError", cls: Any
+) -> "cattrs.ClassValidationError":
     """Return the same with what validators say at the fields that they are about.
 
     An object that is made stops at the first that refuses: here each is asked.
@@ -203,7 +221,8 @@ def _refusals(made: Any) -> list[Exception]:
             if field.validator is not None:
                 field.validator(made, field, getattr(made, field.name))
         except Exception as error:  # noqa: BLE001  (whatever a validator raises)
-            error.add_note(AttributeValidationNote(f"field {field.name}", field.name, field.type))
+            note = cattrs.AttributeValidationNote(f"field {field.name}", field.name, field.type)
+            error.add_note(note)
             found.append(error)
     return found
 
@@ -250,7 +269,7 @@ class Codec:
     name: what the format is called in problems.
     """
 
-    converter: cattrs.Converter = attrs.field(factory=strict_converter)
+    converter: "cattrs.Converter" = attrs.field(factory=strict_converter)
     """Makes objects of dicts and the like, and the other way round."""
     loads: Callable[[bytes], Any] = from_json
     """Makes dicts and the like of bytes; raises ValueError where it cannot."""
@@ -258,6 +277,14 @@ class Codec:
     """The other way round."""
     name: str = "JSON"
     """What the format is called in problems."""
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> object:
+            if name == "converter" and self is JSON:
+                # Of threads that come together, each gets the converter that the first has made.
+                object.__setattr__(self, name, _OF_JSON.setdefault(name, strict_converter()))
+            return object.__getattribute__(self, name)
 
     def decode(self, data: bytes, cls: type[T]) -> T:
         """Return an object of a class; raise BadData with all that is wrong.
@@ -282,7 +309,9 @@ class Codec:
         value: the object.
         """
         kind: Any = get_origin(cls) or cls
-        is_exact = attrs.has(kind) or is_dataclass(kind) or kind in (bool, int, float, str)
+        is_exact = (
+            attrs.has(kind) or dataclasses.is_dataclass(kind) or kind in (bool, int, float, str)
+        )
         if is_exact and not isinstance(value, int | float if kind is float else kind):
             raise ValueError(f"an object of {kind.__name__} is needed, not {value!r:.40}")
         try:
@@ -301,11 +330,13 @@ def _describe(error: BaseException, _cls: type | None) -> str:
     return says if isinstance(says, str) and says else str(error) or type(error).__name__
 
 
-JSON = Codec()
+JSON = Codec(cast(Any, None))
 """What is used where nothing else is said.
 
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 """
+object.__delattr__(JSON, "converter")  # `Codec.__getattr__` makes it at its first use
+_OF_JSON: dict[str, object] = {}
 
 
 # Reading again after each change.

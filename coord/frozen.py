@@ -10,13 +10,14 @@ same class, in two steps:
    lets attrs make a twin of the class. The twin's attributes replace the placeholders.
 
 Step 2 imports nothing and takes no lock, so threads, forks and upgrades do not disturb it. A class
-that uses `super()`, `cached_property` or `order=True` needs attrs' own decorator.
+with `cached_property`, or with `super()` in a property alone, needs attrs' own decorator.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from inspect import get_annotations
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import attrs
@@ -30,6 +31,7 @@ class _Empty:
 
 _OWN: Final = frozenset({*vars(_Empty), "__slots__"})
 _ADDED: Final = sorted(vars(attrs.frozen(_Empty)).keys() - _OWN)
+_ORDER: Final = ("__lt__", "__le__", "__gt__", "__ge__")
 
 
 class _Placeholder:
@@ -69,19 +71,36 @@ def _deferred(decorator: Callable[..., type], cls: type | None = None, **options
     """Do step 1 for one of attrs' decorators."""
     if cls is None:
         return partial(_deferred, decorator, **options)
-    fields = [name for name, kind in get_annotations(cls).items() if not _is_class_variable(kind)]
-    names = (*fields, "__weakref__")
-    body = {name: value for name, value in vars(cls).items() if name not in (*names, "__dict__")}
+    make: Any = partial(type(cls), cls.__name__, cls.__bases__)
+    annotations = get_annotations(cls)
+    written = {**vars(cls), "__annotations__": annotations, "__qualname__": cls.__qualname__}
+    for name in ("__dict__", "__weakref__"):
+        written.pop(name, None)
+
+    def make_twin() -> type:
+        return decorator(make(written), **options)  # of a copy: attrs changes what it is given
+
+    fields = [name for name, kind in annotations.items() if not _is_class_variable(kind)]
+    body = {name: value for name, value in written.items() if name not in fields}
     inherited = {name for base in cls.__mro__[1:] for name in vars(base).get("__slots__", ())}
     if any(base.__weakrefoffset__ for base in cls.__bases__):
         inherited.add("__weakref__")
-    body["__slots__"] = tuple(name for name in names if name not in inherited)
-    body["__qualname__"] = cls.__qualname__
-    make_twin = partial(decorator, cls, **options)
-    added = _ADDED if decorator is attrs.frozen else [*_ADDED, "__attrs_own_setattr__"]
-    body |= {name: _Placeholder(make_twin) for name in added}
-    metaclass: Any = type(cls)
-    return metaclass(cls.__name__, cls.__bases__, body)
+    body["__slots__"] = tuple(name for name in (*fields, "__weakref__") if name not in inherited)
+    added = [*_ADDED, *(_ORDER if options.get("order") else ())]
+    if decorator is attrs.define:
+        added.append("__attrs_own_setattr__")
+    made = make(body | {name: _Placeholder(make_twin) for name in added})
+    _redirect_super(written.values(), made)
+    return made
+
+
+def _redirect_super(members: Iterable[object], cls: type) -> None:
+    """`super()` finds its class in a cell that all methods of the class share."""
+    for method in members:
+        if isinstance(method, FunctionType) and method.__closure__:
+            for name, cell in zip(method.__code__.co_freevars, method.__closure__, strict=True):
+                if name == "__class__":
+                    cell.cell_contents = cls
 
 
 def _is_class_variable(annotation: object) -> bool:

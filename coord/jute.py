@@ -28,6 +28,8 @@ from typing import Annotated, Any, Protocol, Self, TypeVar
 
 import attrs
 
+from coord.frozen import frozen
+
 
 class DecodeError(ValueError):
     """The bytes are no such record: too short, an impossible length, not UTF-8."""
@@ -142,7 +144,7 @@ def decode_all(cls: type[T], data: bytes) -> T:
     return record
 
 
-@attrs.frozen
+@frozen
 class Field:
     """One field of a record."""
 

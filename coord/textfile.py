@@ -7,11 +7,17 @@ cannot be told from its neighbours, so it is refused, with the line that shows i
 
 import codecs
 import re
-import tomllib
 import unicodedata
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+from coord.lazy import LazyModule
+
+if TYPE_CHECKING:
+    import tomllib
+else:
+    tomllib = LazyModule("tomllib")
 
 _WIDE: Final = {  # the marks of UTF-32 first: one of them begins as that of UTF-16 does
     codecs.BOM_UTF32_LE: "utf-32",

@@ -17,17 +17,18 @@ from typing import Any, Final
 
 from coord.consensus.epochs import REPLICA_MAX
 from coord.frozen import frozen
+from coord.lazy import lazy_pattern
 from coord.location import located
 from coord.replica.origin import REQUEST_BYTES_MAX
 from coord.textfile import read_text
 from coord.wire.connection import COMMANDS
 from coord.wire.frames import FRAME_BYTES_MAX
 
-_IS_ONE: Final = re.compile(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
-_IS_OURS: Final = re.compile(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
-_PROPERTY: Final = re.compile(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
-_SERVER: Final = re.compile(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
-_CLOSES_A_DOOR: Final = re.compile(
+_IS_ONE: Final = lazy_pattern(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
+_IS_OURS: Final = lazy_pattern(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
+_PROPERTY: Final = lazy_pattern(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
+_SERVER: Final = lazy_pattern(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
+_CLOSES_A_DOOR: Final = lazy_pattern(
     r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
     r"client\.portUnification|portUnification|the secure port .*",
     re.IGNORECASE,
@@ -35,7 +36,7 @@ _CLOSES_A_DOOR: Final = re.compile(
 _ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
 _DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
 _DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
-_DIGEST_FLAG: Final = re.compile(rf"""-Dzookeeper\.({_DIGEST_ALG})=\\?["']?([^\s"'\\;]+)""")
+_DIGEST_FLAG: Final = lazy_pattern(rf"""-Dzookeeper\.({_DIGEST_ALG})=\\?["']?([^\s"'\\;]+)""")
 _SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
 """Beside a zoo.cfg: what Debian's service and zkEnv.sh take the flags of Java from."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)

@@ -18,7 +18,7 @@ from tests.ensemble.commands import run
 
 
 def classes(decorators):
-    @decorators.frozen
+    @decorators.frozen(order=True)
     class Point:
         """Somewhere."""
 
@@ -31,7 +31,7 @@ def classes(decorators):
         label: str = attrs.field(default="", converter=str)
 
         def __repr__(self):
-            return f"<{self.label}>"
+            return f"<{self.label} at {super().__repr__()}>"
 
     @decorators.define(eq=False)
     class Tally:
@@ -62,6 +62,7 @@ def unpickled(made):
 USES = {
     "repr": lambda made: [repr(made.Point(1)), repr(made.Labelled(1, label=2)), made.Point.UNIT],
     "equality": lambda made: len({made.Point(1), made.Point(1), made.Labelled(1)}),
+    "order": lambda made: made.Point.__lt__(made.Point(1), made.Point(2)),
     "identity": lambda made: len({made.Tally(), made.Tally()}),
     "validator": lambda made: made.Labelled(-1),
     "guard": lambda made: setattr(made.Point(1), "x", 2),
@@ -112,7 +113,7 @@ def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
 
 
 EACH_CLASS = """
-import gc, coord.cli.hold, coord.cli.shell.command, coord.client.blocking, coord.server
+import gc, inspect, coord.cli.hold, coord.cli.shell.command, coord.client.blocking, coord.server
 from coord.frozen import _Placeholder
 
 found = [each for each in gc.get_objects() if isinstance(each, _Placeholder)]
@@ -123,8 +124,9 @@ for cls, make_twin in twins.items():
     cls.__attrs_attrs__
     assert (cls.__slots__, vars(cls).keys()) == (twin.__slots__, vars(twin).keys()), cls
     for each in vars(cls).values():
-        code = getattr(getattr(each, "fget", each), "__code__", None)
-        assert code is None or "__class__" not in code.co_freevars, f"{cls} uses super()"
+        method = getattr(each, "fget", getattr(each, "__func__", each))
+        if inspect.isfunction(method):
+            assert inspect.getclosurevars(method).nonlocals.get("__class__", cls) is cls, method
 """
 
 

@@ -18,12 +18,11 @@ are counted by this client alone.
 """
 
 import hashlib
-import json
 import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import attrs
 import trio
@@ -32,6 +31,12 @@ from coord.client.cache import Cache, open_cache
 from coord.client.calls import Calls
 from coord.client.scopes import scope
 from coord.frozen import define, frozen
+from coord.lazy import LazyModule
+
+if TYPE_CHECKING:
+    import json
+else:
+    json = LazyModule("json")
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, by chance, the least busy one, or always the same for a key.

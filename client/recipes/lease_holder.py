@@ -14,14 +14,20 @@ a lease that stands; the holder learns of it with its next renewal.
 """
 
 import datetime
-import json
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from coord.client.calls import Calls
 from coord.client.recipes import multi
 from coord.client.znodes import Znode
+from coord.lazy import LazyModule
 from coord.wire.errors import NoNode
 from coord.wire.multi import MultiOperation
+
+if TYPE_CHECKING:
+    import json
+else:
+    json = LazyModule("json")
 
 _VERSION = 1
 """That of kazoo's format."""

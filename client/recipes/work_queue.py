@@ -305,7 +305,7 @@ class Claimed(Place):
         return multi.delete(self.entry, self.attempt), multi.delete(self.path)
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Claim(Held):
     """An entry of a queue, while its block runs.
 
