@@ -181,7 +181,21 @@ class Calls:
         self, path: str, acl: tuple[Acl, ...] = OPEN_ACL, *, container: bool = False
     ) -> None:
         """Create a znode and its ancestors where they are missing."""
-        while path != "/":
+        ends = [len(path)] if path != "/" else []  # of what is missing, the topmost last
+        while ends:
+            try:
+                await self._ensure_one(
+                    path[: ends[-1]], acl, container=container and len(ends) == 1
+                )
+            except NoNode:
+                if parent := path.rindex("/", 0, ends[-1]):
+                    ends.append(parent)
+            else:
+                ends.pop()
+
+    async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
+        """Create a znode if it is missing. Raise NoNode if its parent is."""
+        while True:
             try:
                 flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
                 await self.create(path, b"", flag, acl=acl)
@@ -198,8 +212,6 @@ class Calls:
                 if not container:
                     raise
                 container = False
-            except NoNode:
-                await self.ensure(path.rpartition("/")[0] or "/", acl)
             else:
                 return
 

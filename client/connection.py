@@ -137,7 +137,11 @@ class Pending:
         """Wait until it is settled. When this is cancelled, the reply is ignored once it comes."""
         if self._outcome is None:
             self._wake = partial(trio.lowlevel.reschedule, trio.lowlevel.current_task())
-            await trio.lowlevel.wait_task_rescheduled(self._abandon)
+            try:
+                await trio.lowlevel.wait_task_rescheduled(self._abandon)
+            finally:
+                # After a RecursionError the reply would wake the task from some other wait.
+                self._wake = None
 
     def when_settled(self, function: Callable[[], object] | None) -> None:
         """Have a function called then, where no task waits; None: nothing is to be done."""

@@ -1,0 +1,52 @@
+"""Paths with more levels than Python has frames."""
+
+import sys
+from contextlib import suppress
+
+import pytest
+import trio
+
+from coord.client.connection import Pending
+from coord.wire.numbers import OpCode
+from tests.client.flavours.through import through, way
+
+FRAMES = 200
+DEEP = "/a" * (FRAMES + 50)
+
+
+@pytest.fixture(autouse=True)
+def few_frames():
+    """A lower limit than 1,000 keeps the paths short, and the tests quick."""
+    before = sys.getrecursionlimit()
+    sys.setrecursionlimit(FRAMES)
+    yield
+    sys.setrecursionlimit(before)
+
+
+@pytest.mark.parametrize("flavour", ["threads", "asyncio"])
+async def test_missing_ancestors_are_made_in_every_flavour(zk, flavour, autojump_clock):
+    async with way(flavour, autojump_clock) as detour:
+        assert await through(detour, zk).create(DEEP, makepath=True) == DEEP
+
+
+async def test_a_deep_tree_is_made_read_and_deleted(zk):
+    async with zk.lock(DEEP):
+        await zk.put(f"{DEEP}/b/c", b"deep")
+    async with zk.cache("/a") as cache:
+        assert cache[f"{DEEP[2:]}/b/c"].data == b"deep"
+    await zk.delete("/a", recursive=True)
+    assert await zk.exists("/a") is None
+
+
+async def test_a_reply_wakes_no_task_that_ran_out_of_frames_as_it_began_to_wait(autojump_clock):
+    async def wait(pending, depth):
+        await (wait(pending, depth - 1) if depth else pending.settled())
+
+    for depth in range(FRAMES):
+        pending = Pending(OpCode.SYNC, None)
+        with trio.move_on_after(1), suppress(RecursionError):
+            await wait(pending, depth)
+        pending.settle(TimeoutError())
+        began = trio.current_time()
+        await trio.sleep(1)
+        assert trio.current_time() == began + 1
