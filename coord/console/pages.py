@@ -7,12 +7,14 @@ browser is told to run and to load nothing but these files.
 
 import json
 from collections.abc import Callable, Generator, Mapping
+from contextlib import closing
 from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from coord.console.answers import NotShownError, Steps
 from coord.console.contenders import queues
 from coord.console.ensemble import Figures, ensemble
+from coord.console.search import TreeSearch
 from coord.console.sessions import sessions
 from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
@@ -41,6 +43,7 @@ HEADERS: Final = (
     ("Referrer-Policy", "no-referrer"),
     ("Cache-Control", "no-store"),
 )
+RELOADING: Final = "the state is fetched from the leader anew"
 
 Query = Mapping[str, str]
 Answer = Callable[[Query, bytes], dict[str, Any] | Steps]
@@ -72,9 +75,7 @@ class Console:
             "/znode": lambda query, who: self._tree(who).znode(
                 query.get("path", ""), query.get("after", "")
             ),
-            "/search": lambda query, who: self._tree(who).search(
-                query.get("path", ""), query.get("text", ""), query.get("after", "")
-            ),
+            "/search": self._search,
             "/locks": lambda _query, who: queues(self._status(), self._tree(who)),
             "/sessions": lambda _query, _who: sessions(self._status(), self._timeout_ms),
             "/simulator": lambda query, _who: self._simulator.answer(query),
@@ -115,13 +116,23 @@ class Console:
     def _ensemble(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
         return ensemble(self._replica, self._status(), self._others())
 
+    def _search(self, query: Query, authorization: bytes) -> Steps:
+        tree, machine = self._tree(authorization), self._replica.machine
+        search = TreeSearch(tree, query.get("text", ""), query.get("after", ""))
+        with closing(search.below(query.get("path", ""))) as steps:
+            for _ in steps:
+                yield
+                if self._replica.machine is not machine or self._replica.reload.is_needed:
+                    raise NotShownError(503, RELOADING)
+        return search.answer()
+
     def _timeout_ms(self, session_id: int) -> int | None:
         session = self._replica.machine.session(session_id)
         return None if session is None else session.timeout_ms
 
     def _tree(self, authorization: bytes) -> VisibleTree:
         if self._replica.reload.is_needed:
-            raise NotShownError(503, "the state is fetched from the leader anew")
+            raise NotShownError(503, RELOADING)
         return VisibleTree(self._replica.machine.store, identities_of(self._replica, authorization))
 
 

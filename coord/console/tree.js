@@ -88,17 +88,18 @@ function children(told, again) {
 
 // A search goes on, answer after answer, until enough is found, the tree ends, or another begins.
 async function look(path, text, again) {
-  const mine = { text, found: [], lookedAt: 0, isOver: !text, error: "" };
+  const mine = { text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: !text, error: "" };
   search = text ? mine : null;
   again();
-  let after = "";
   while (search === mine && !mine.isOver) {
     try {
-      const told = await ask("search", { path, text, after });
+      const told = await ask("search", { path, text, after: mine.after });
       mine.found.push(...told.found);
       mine.lookedAt += told.looked_at;
-      after = told.after;
-      mine.isOver = !after || mine.found.length >= 200;
+      mine.closed += told.closed;
+      told.too_wide.forEach((each) => mine.tooWide.add(each));
+      mine.after = told.after;
+      mine.isOver = !mine.after || mine.found.length >= 200;
     } catch (error) {
       mine.error = error.message;
       mine.isOver = true;
@@ -113,6 +114,10 @@ function found(path, again) {
     el("h2", {}, `“${search.text}” below ${path}`),
     el("p", { class: "note", role: "status" }, search.isOver ? sum : `${sum}, looking on …`),
     search.error && el("p", { class: "bad" }, search.error),
+    search.isOver && search.after && el("p", { class: "note" }, `Not searched: the paths after ${search.after}`),
+    search.closed > 0 && el("p", { class: "note" },
+      `Not searched: below ${count(search.closed)} ${search.closed === 1 ? "znode" : "znodes"} that this user may not read`),
+    [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${each}, which has too many`)),
     el("ul", { class: "path names" }, search.found.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
     el("button", { onclick: () => { search = null; again(); } }, "Show the children"),
   ];

@@ -1,12 +1,11 @@
 """The tree, page by page, as who asks may read it.
 
 The rules are those of the client protocol: what needs a permission there needs it here. Whoever
-shows no password is anybody; no address counts, for the admin address is no client's. One answer
-looks at some hundred znodes at most; a search goes on where the last answer ended.
+shows no password is anybody; no address counts, for the admin address is no client's. A search
+(`coord.console.search`) has the same rules.
 """
 
 from base64 import b64encode
-from collections.abc import Iterator
 from typing import Any, Final
 
 import attrs
@@ -32,10 +31,6 @@ from coord.wire.numbers import Permission
 from coord.wire.records import Id
 
 CHILDREN_SHOWN: Final = 100
-FOUND_MAX: Final = 50
-"""Paths in one answer of a search."""
-LOOKED_AT_MAX: Final = 400
-"""Znodes for one answer: each may have to be read from the disk."""
 DATA_SHOWN: Final = 64 << 10
 IN_HEX: Final = frozenset({"czxid", "mzxid", "pzxid", "ephemeral_owner"})
 """Fields of a Stat that are too long for a number of JavaScript."""
@@ -85,7 +80,7 @@ class VisibleTree:
 
     def znode(self, path: str, after: str) -> dict[str, Any]:
         """Describe a znode, with the children whose names follow `after`, the first of them."""
-        key = _key(path)
+        key = key_of(path)
         record = self.store.get(key)
         if record is None:
             raise NotShownError(404, f"there is no {path}")
@@ -94,34 +89,12 @@ class VisibleTree:
         names, has_all = self.names(key)
         rest = [name for name in names if name > after.encode()]
         return {
-            "path": _text(key),
+            "path": text_of(key),
             **self._described(record),
             "children": [self._child(key, name) for name in rest[:CHILDREN_SHOWN]],
             "has_more": len(rest) > CHILDREN_SHOWN,
             "has_all": has_all,
         }
-
-    def search(self, below: str, text: str, after: str) -> dict[str, Any]:
-        """Find the paths below one whose last part contains a text, in any case.
-
-        Those behind `after`; the answer says where it ended, and that is "" at the very end.
-        """
-        wanted, last, found = text.lower(), after.encode(), []
-        top, looked_at = _key(below), 0
-        levels = [self._children_from(top, last)]
-        while levels:
-            path = next(levels[-1], None)
-            if path is None:
-                levels.pop()
-                continue
-            if not (last + b"/").startswith(path + b"/"):  # else it has been looked at
-                if wanted in _text(path.rpartition(b"/")[2]).lower():
-                    found.append(_text(path))
-                looked_at += 1
-                if len(found) >= FOUND_MAX or looked_at >= LOOKED_AT_MAX:
-                    return {"found": found, "looked_at": looked_at, "after": _text(path)}
-            levels.append(self._children_from(path, last))
-        return {"found": found, "looked_at": looked_at, "after": ""}
 
     def may_read(self, record: bytes) -> bool:
         """Tell whether who asks may read a znode."""
@@ -136,21 +109,12 @@ class VisibleTree:
         finally:
             listing.close()
 
-    def _children_from(self, path: bytes, last: bytes) -> Iterator[bytes]:
-        """Go through the children, in order, from the one on where the last path looked at lies."""
-        record = self.store.get(path)
-        if record is None or not znode.children_of(record) or not self.may_read(record):
-            return iter(())
-        prefix = child_of(path, b"")
-        first = last.removeprefix(prefix).partition(b"/")[0] if last.startswith(prefix) else b""
-        return (prefix + name for name in self.names(path)[0] if name >= first)
-
     def _child(self, parent: bytes, name: bytes) -> dict[str, Any]:
         record = self.store.get(child_of(parent, name))
         if record is None or not self.may_read(record):
-            return {"name": _text(name), "children": None, "bytes": None, "kind": ""}
+            return {"name": text_of(name), "children": None, "bytes": None, "kind": ""}
         return {
-            "name": _text(name),
+            "name": text_of(name),
             "children": znode.children_of(record),
             "bytes": znode.data_length_of(record),
             "kind": NodeKind(record[znode.KIND_AT]).name.lower(),
@@ -180,10 +144,11 @@ def _letters(permissions: int) -> str:
     return "".join(letter for bit, letter in LETTERS.items() if permissions & bit)
 
 
-def _key(path: str) -> bytes:
+def key_of(path: str) -> bytes:
     """A path as it is stored; one may leave the first slash out, and add one to the end."""
     return ROOT + path.encode().strip(ROOT)
 
 
-def _text(path: bytes) -> str:
+def text_of(path: bytes) -> str:
+    """A path or a name as it is shown."""
     return path.decode(errors="replace")

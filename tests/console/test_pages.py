@@ -143,7 +143,7 @@ def test_what_is_missing_bad_queries_and_what_is_not_below_the_console_are_refus
 def test_a_search_finds_names_in_any_case_and_goes_on_where_it_ended(anybody, monkeypatch):
     assert anybody.told("search", path="/a", text="needle")["found"] == ["/a/deep/Needle"]
     assert anybody.told("search", path="/locks", text="needle")["found"] == []
-    monkeypatch.setattr("coord.console.tree.LOOKED_AT_MAX", 1)
+    monkeypatch.setattr("coord.console.search.LOOKED_AT_MAX", 1)
     found, after = [], ""
     while True:
         told = anybody.told("search", path="/a", text="", after=after)

@@ -1,0 +1,127 @@
+"""The console's search for names below a path.
+
+The search goes depth first, siblings by name. An answer ends at a limit and names the last path
+looked at; the next request goes on after it, so the replica keeps nothing in between. The store
+lists children in any order, so an answer reads all their names, in slices, and keeps the next ones.
+"""
+
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from typing import Any, Final
+
+from coord.console.tree import VisibleTree, key_of, text_of
+from coord.state import record as znode
+from coord.state.paths import child_of
+from coord.state.tree import DataTree
+
+FOUND_MAX: Final = 50
+"""Paths in one answer."""
+LOOKED_AT_MAX: Final = 20_000
+"""Znodes for one answer."""
+LISTED_MAX: Final = 2_000_000
+"""Names that are read of one znode's children: the browser waits 5 s for an answer."""
+ZNODES_AT_ONCE: Final = 100
+"""In one step: each may have to be read from the disk."""
+NAMES_AT_ONCE: Final = 2_000
+"""In one step."""
+
+
+class TreeSearch:
+    """One answer of a search for the paths whose last part contains a text, in any case."""
+
+    def __init__(self, tree: VisibleTree, text: str, after: str) -> None:
+        """`after`: where the answer before has ended; empty for the first."""
+        self._tree = tree
+        self._wanted = text.lower()
+        self._last = after.encode()
+        self._found: list[str] = []
+        self._too_wide: list[str] = []
+        self._end = b""
+        self._looked_at = self._passed_over = self._listed = self._closed = 0
+
+    def answer(self) -> dict[str, Any]:
+        """Return what was found, and what was not searched.
+
+        That is what follows `after`, what lies below so many `closed` znodes, and some children of
+        those that are `too_wide`.
+        """
+        return {
+            "found": self._found,
+            "looked_at": self._looked_at + self._passed_over,
+            "after": text_of(self._end),
+            "closed": self._closed,
+            "too_wide": self._too_wide,
+        }
+
+    def below(self, top: str) -> Generator[None, None, None]:
+        """Search step by step, until the tree ends or the answer is full."""
+        levels = [(yield from self._children(key_of(top)))]
+        visited = 0
+        while levels:
+            path = next(levels[-1], None)
+            if path is None:
+                levels.pop()
+                continue
+            if not (self._last + b"/").startswith(path + b"/"):  # else it has been looked at
+                self._looked_at += 1
+                if self._matches(path.rpartition(b"/")[2]):
+                    self._found.append(text_of(path))
+                if self._is_full():
+                    self._end = path
+                    return
+            levels.append((yield from self._children(path)))
+            visited += 1
+            if visited % ZNODES_AT_ONCE == 0:
+                yield
+
+    def _matches(self, name: bytes) -> bool:
+        return self._wanted in text_of(name).lower()
+
+    def _is_full(self) -> bool:
+        return (
+            len(self._found) >= FOUND_MAX
+            or self._looked_at >= LOOKED_AT_MAX
+            or self._listed >= LISTED_MAX // 4
+        )
+
+    def _children(self, path: bytes) -> Generator[None, None, Iterator[bytes]]:
+        """Return the children to look at, in order, from the one that holds the last path."""
+        store = self._tree.store
+        record = store.get(path)
+        if record is None:
+            return iter(())
+        if not self._tree.may_read(record):
+            self._closed += 1
+            return iter(())
+        count = znode.children_of(record)
+        if not count:
+            return iter(())
+        prefix, last = child_of(path, b""), self._last
+        first = last.removeprefix(prefix).partition(b"/")[0] if last.startswith(prefix) else b""
+        if count > LISTED_MAX:
+            self._too_wide.append(text_of(path))
+        are_leaves = count > NAMES_AT_ONCE and DataTree(store).descendants(path, record) == count
+        names = yield from self._names(path, first, only_matches=are_leaves)
+        return (prefix + name for name in names)
+
+    def _names(
+        self, path: bytes, first: bytes, *, only_matches: bool
+    ) -> Generator[None, None, list[bytes]]:
+        """Return the names from `first` on, in order: more than an answer looks at, or all."""
+        kept: list[bytes] = []
+        listed = 0
+        with closing(self._tree.store.listing(path)) as listing:
+            while listed < LISTED_MAX and (names := listing.take(NAMES_AT_ONCE)):
+                listed += len(names)
+                steps_before = self._listed // NAMES_AT_ONCE
+                self._listed += len(names)
+                if only_matches:
+                    matches = [*filter(self._matches, names)]
+                    self._passed_over += 0 if first else len(names) - len(matches)
+                    names = matches
+                is_full = len(kept) > LOOKED_AT_MAX
+                if nearer := [n for n in names if n >= first and not (is_full and n > kept[-1])]:
+                    kept = sorted(kept + nearer)[: LOOKED_AT_MAX + 1]
+                if self._listed // NAMES_AT_ONCE > steps_before:
+                    yield
+        return kept

@@ -1,0 +1,67 @@
+"""The console's search below znodes with many children."""
+
+import random
+
+import pytest
+
+from coord.console import search
+from coord.status.admin_pages import AdminRequest
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import CreateRequest
+from tests.console.test_pages import BOBS, Visitor, console
+from tests.replica.ensemble import ServedEnsemble
+
+NAMES = [f"n{number:04}" for number in range(6000)]
+
+
+@pytest.fixture(scope="module")
+def anybody():
+    """/flat has 6,000 children, made in any order; so has /deep, and one grandchild."""
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(ensemble.leader)
+    for parent in ("/flat", "/deep"):
+        client.create(parent)
+        for number, name in enumerate(random.Random(1).sample(NAMES, len(NAMES))):
+            client.create(f"{parent}/{name}")
+            if number % 500 == 0:
+                ensemble.run(50)
+                client.take()
+    client.create("/deep/n5999/Needle")
+    client.send(OpCode.CREATE, CreateRequest("/secret", b"", BOBS, 0))
+    ensemble.run(500)
+    return Visitor(console(ensemble, ensemble.leader))
+
+
+def answers(visitor, path, text):
+    told = [visitor.told("search", path=path, text=text)]
+    while told[-1]["after"]:
+        told.append(visitor.told("search", path=path, text=text, after=told[-1]["after"]))
+    return told
+
+
+@pytest.mark.parametrize("limit", [700, search.LOOKED_AT_MAX])
+@pytest.mark.parametrize(("parent", "count"), [("/flat", 6000), ("/deep", 6001)])
+def test_every_child_is_looked_at_once(anybody, monkeypatch, parent, count, limit):
+    monkeypatch.setattr(search, "LOOKED_AT_MAX", limit)
+    told = answers(anybody, parent, "99")
+    found = [path for each in told for path in each["found"]]
+    assert found == [f"{parent}/{name}" for name in NAMES if "99" in name]
+    assert sum(each["looked_at"] for each in told) == count
+
+
+def test_what_lies_below_the_last_child_is_found(anybody):
+    [told] = answers(anybody, "/", "needle")
+    assert (told["found"], told["too_wide"]) == (["/deep/n5999/Needle"], [])
+
+
+def test_what_was_not_searched_is_told(anybody, monkeypatch):
+    monkeypatch.setattr(search, "LISTED_MAX", 4000)
+    told = answers(anybody, "/", "none")
+    assert {path for each in told for path in each["too_wide"]} == {"/deep", "/flat"}
+    assert sum(each["closed"] for each in told) == 1
+
+
+@pytest.mark.parametrize(("parent", "steps"), [("/flat", 3), ("/deep", 60)])
+def test_clients_are_served_while_it_goes_on(anybody, parent, steps):
+    request = AdminRequest("/console/search", f"path={parent}&text=none")
+    assert len([*anybody.console.page(request)]) >= steps
