@@ -12,11 +12,14 @@ from prompt_toolkit.history import InMemoryHistory
 
 from coord.cli.shell import prompt
 from coord.cli.shell.command import run_script
+from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import UsageError, quoted, split
 from coord.cli.shell.table import COMMANDS
 from coord.client import Client, NoAuth
+from coord.client.connection import SessionConnection
+from coord.wire.numbers import OpCode
 from tests.client.conftest import fake
 
 __all__ = ["fake"]
@@ -236,6 +239,70 @@ async def test_as_json_each_result_event_and_fault_is_one_value_a_line(shell, ca
     assert binary["data_base64"] == "/wA="
     assert none == {"error": "NoNode", "message": "get: NoNode: /none"}
     assert unknown["error"] == "UsageError"
+
+
+async def bushy(shell):
+    """Make 1,201 znodes; return their paths, parents first and brothers by name."""
+    paths = ["/t", *(f"/t/{n}{end}" for n in range(300) for end in ("", "-", "/a", "/a/b"))]
+    paths.sort(key=lambda path: path.split("/"))
+    async with (await shell.zk()).batch() as batch:
+        for path in paths:
+            batch.create(path)
+    return paths
+
+
+@pytest.mark.parametrize("line", ["ls -R /t", "deleteall /t", "setAcl -R /t world:anyone:ca"])
+async def test_a_tree_takes_a_round_trip_for_hundreds_of_znodes(shell, capfd, monkeypatch, line):
+    paths = await bushy(shell)
+    post, waits = SessionConnection.post, []
+
+    def counted(connection, pending):
+        waits.append(not connection.is_busy)
+        post(connection, pending)
+
+    monkeypatch.setattr(SessionConnection, "post", counted)
+    assert await outcome(shell, capfd, line) == (paths if line.startswith("ls") else [])
+    assert sum(waits) < 40
+    zk = await shell.zk()
+    if line.startswith("deleteall"):
+        assert await zk.exists("/t") is None
+    if line.startswith("setAcl"):
+        assert {(await zk.get_acls(path))[1].aversion for path in paths} == {1}
+
+
+async def test_a_walk_ends_at_the_first_znode_that_may_not_be_read(shell, capfd):
+    paths = await bushy(shell)
+    zk = await shell.zk()
+    await zk.set_acls(paths[700], parse_acl("world:anyone:cda"))
+    assert await outcome(shell, capfd, "ls -R /t") == [*paths[:700], "coord: ls: NoAuth: -R /t"]
+    assert await outcome(shell, capfd, "deleteall /t") == ["coord: deleteall: NoAuth: /t"]
+    assert await zk.get_all_children_number("/t") == len(paths) - 1
+    assert await outcome(shell, capfd, "ls -R /none") == ["coord: ls: NoNode: -R /none"]
+    shell.output.as_json = True
+    [fault] = await outcome(shell, capfd, "ls -R /t")
+    assert json.loads(fault)["error"] == "NoAuth"
+    assert await outcome(shell, capfd, "ls -R /t/0") == ['["/t/0", "/t/0/a", "/t/0/a/b"]']
+
+
+@pytest.mark.parametrize(
+    ("acl", "option", "error"), [("cdrw", "", "NoAuth"), ("cdrwa", "-v 0", "BadVersion")]
+)
+async def test_no_acl_is_set_after_the_first_that_is_refused(shell, capfd, acl, option, error):
+    paths = await bushy(shell)
+    zk = await shell.zk()
+    await zk.set_acls(paths[700], parse_acl(f"world:anyone:{acl}"))
+    [fault] = await outcome(shell, capfd, f"setAcl -R {option} /t world:anyone:r")
+    assert fault.startswith(f"coord: setAcl: {error}: ")
+    new = [*parse_acl("world:anyone:r")]
+    assert [path for path in paths if (await zk.get_acls(path))[0] == new] == paths[:700]
+
+
+async def test_paths_that_no_transaction_holds_together_are_deleted(shell, fake, capfd):
+    zk = await shell.zk()
+    await zk.put_many({f"/t/{n:05000}": b"" for n in range(300)})
+    assert await outcome(shell, capfd, "deleteall /t") == []
+    assert await zk.exists("/t") is None
+    assert fake.requests[OpCode.MULTI] == 3
 
 
 async def completed(shell, line):

@@ -4,8 +4,12 @@ import os
 import signal
 import sys
 
+import pytest
+
+from coord.client import blocking
 from tests.ensemble.commands import dev_port
 from tests.ensemble.probe import Probe
+from tests.ensemble.processes import wait_for
 from tests.ensemble.terminal import CTRL_C, CTRL_Z, SECONDS, PseudoTerminal, coord_in_terminal
 
 COUNTING = """
@@ -49,6 +53,24 @@ def test_the_prompt_completes_tells_events_and_keeps_its_lines(coord, base, tmp_
     kept = (tmp_path / "coord" / "shell_history").read_text()
     assert f"get -w {base}/two" in kept
     assert "secret" not in kept
+
+
+@pytest.mark.parametrize("options", [(), ("--json",)])
+def test_a_long_command_shows_a_bar_but_in_json_and_ends_at_ctrl_c(coord, base, tmp_path, options):
+    command = "shell", "--hosts", coord.hosts, *options, "--", "deleteall", "-b", "1", base
+    with blocking.connect(coord.hosts) as zk:
+        zk.put_many({f"{base}/{n}": b"" for n in range(3000)})
+        with coord_in_terminal(*command, home=tmp_path) as terminal:
+            wait_for(lambda: zk.get_all_children_number(base) < 2700, "some are deleted")
+            if not options:
+                terminal.read_until(r"deleting [\d,]+/3,001 \[")
+            terminal.type(CTRL_C)
+            assert terminal.end() == 130
+            assert "Traceback" not in terminal.screen
+            assert not options or "deleting" not in terminal.screen
+        assert zk.get_all_children_number(base) > 0
+        zk.delete(base, recursive=True)
+        zk.create(base)
 
 
 def test_ctrl_c_and_ctrl_z_reach_a_locked_command_once_and_keys_a_pager(coord, base, tmp_path):

@@ -10,6 +10,7 @@ from typing import BinaryIO
 import click
 import trio
 
+from coord.cli.console import INTERRUPTED
 from coord.cli.servers import hosts_option
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import DONE, Shell
@@ -39,7 +40,7 @@ def shell(
     COMMAND goes on until its watches have ended.
 
     Exit status, of the last command: 0 when it was carried out, 1 when the servers refused it, 2
-    for a command that is none, 69 when no server answers.
+    for a command that is none, 69 when no server answers, 130 after Ctrl-C.
     """
     is_prompt = not command and sys.stdin.isatty() and sys.stdout.isatty()
     colours = sys.stdout.isatty() and not command and not os.environ.get("NO_COLOR")
@@ -47,9 +48,16 @@ def shell(
     try:
         if is_prompt:
             sys.exit(trio.run(_prompt, hosts, output, history))
-        sys.exit(trio.run(_run, hosts, output, command))
+        # Ctrl-C must not strike a task of the client: that could not close its session then.
+        sys.exit(
+            trio.run(_run, hosts, output, command, restrict_keyboard_interrupt_to_checkpoints=True)
+        )
     except KeyboardInterrupt:
-        sys.exit(130)
+        sys.exit(INTERRUPTED)
+    except BaseExceptionGroup as group:
+        if group.subgroup(KeyboardInterrupt) is None:
+            raise
+        sys.exit(INTERRUPTED)
 
 
 async def _run(hosts: str, output: Output, command: Sequence[str]) -> int:

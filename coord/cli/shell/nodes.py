@@ -2,13 +2,14 @@
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, whole
 from coord.cli.znode import data_record, record, stat_record, stat_text
-from coord.client import Acl, Client, Id, NoNode, NotEmpty, Permission
+from coord.client import Acl, Id, NoNode, Permission
 from coord.duration import seconds_of
 
 BATCH: Final = 1000
@@ -104,8 +105,7 @@ async def ls(shell: Shell, given: Arguments) -> None:
     path = given.words[0] if given.words else "/"
     zk = await shell.zk()
     if "R" in given.flags:
-        paths = [each async for each in descendants(zk, path)]
-        shell.output.show(paths, paths)
+        await _list_all(shell, path)
         return
     if "w" in given.flags:
         watched = await shell.watches.read_children(zk, path)
@@ -125,13 +125,25 @@ async def ls(shell: Shell, given: Arguments) -> None:
     )
 
 
+async def _list_all(shell: Shell, root: str) -> None:
+    """Write paths as they come; as JSON they are one value, written at the end."""
+    zk, output = await shell.zk(), shell.output
+    if output.as_json:
+        output.show(await walks.all_paths(zk, root, output.bar), [])
+    else:
+        await walks.walk(zk, root, output.bar, lambda paths: output.show(None, paths))
+
+
 async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r all below it too."""
     version = given.number("v", -1)
     if len(given.words) > 1:
         version = whole(given.words[1])
     zk = await shell.zk()
-    await zk.delete(given.words[0], version, recursive="r" in given.flags)
+    if "r" in given.flags:
+        await walks.delete_recursively(zk, given.words[0], version, shell.output.bar)
+    else:
+        await zk.delete(given.words[0], version)
     shell.output.show({"deleted": given.words[0]}, [])
 
 
@@ -142,20 +154,7 @@ async def delete_all(shell: Shell, given: Arguments) -> None:
     if batch < 1:
         raise UsageError("a batch holds at least one znode")
     zk = await shell.zk()
-    paths = [each async for each in descendants(zk, root)]
-    paths.reverse()  # children before their parents
-    for first in range(0, len(paths), batch):
-        transaction = zk.transaction()
-        for path in paths[first : first + batch]:
-            transaction.delete(path)
-        try:
-            await transaction.commit()
-        except (NoNode, NotEmpty):
-            break  # others are at work in the same tree: one by one
-    else:
-        shell.output.show({"deleted": root}, [])
-        return
-    await zk.delete(root, recursive=True)
+    await walks.delete_all(zk, root, batch, shell.output.bar)
     shell.output.show({"deleted": root}, [])
 
 
@@ -233,9 +232,7 @@ async def set_acl(shell: Shell, given: Arguments) -> None:
     acl, version = parse_acl(text), given.number("v", -1)
     zk = await shell.zk()
     if "R" in given.flags:
-        paths = [each async for each in descendants(zk, path)]
-        for each in paths:
-            await zk.set_acls(each, acl, version)
+        paths = await walks.set_all_acls(zk, path, acl, version, shell.output.bar)
         shell.output.show({"paths": paths}, [])
         return
     stat = await zk.set_acls(path, acl, version)
@@ -266,21 +263,3 @@ def _records(acl: Sequence[Acl]) -> list[dict[str, str]]:
 
 def _letters(acl: Acl) -> str:
     return "".join(letter for letter, bit in LETTERS.items() if acl.perms & bit)
-
-
-async def descendants(zk: Client, root: str) -> AsyncIterator[str]:
-    """Yield the paths of a znode and of all below it, parents first, brothers by name.
-
-    What goes meanwhile is passed over; raises NoNode when the root is not there.
-    """
-    waiting = [root]
-    while waiting:
-        path = waiting.pop()
-        try:
-            names = sorted(await zk.get_children(path), reverse=True)
-        except NoNode:
-            if path == root:
-                raise
-            continue
-        yield path
-        waiting.extend(f"{path.rstrip('/')}/{name}" for name in names)

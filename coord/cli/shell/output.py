@@ -7,6 +7,8 @@ from typing import Any, Protocol
 
 import click
 
+from coord.cli.shell.bar import ProgressBar
+
 
 class Aside(Protocol):
     """Somewhere to write, as a text file."""
@@ -32,13 +34,17 @@ class Output:
         """Whether faults and events are coloured."""
         self.aside: Aside | None = None
         """Where events go that come while there is a prompt; None: where all goes."""
+        self.bar = ProgressBar(is_wanted=not as_json)
+        """Shows how far a long command has come."""
 
     def show(self, value: Any, text: Sequence[str | bytes]) -> None:
         """Write a result: the value as JSON, or the lines. JSON's null is not written."""
-        if not self.as_json:
-            for line in text:
-                self._write(line if isinstance(line, bytes) else line.encode(errors="replace"))
-        elif value is not None:
+        if not self.as_json and text:
+            lines = (
+                line if isinstance(line, bytes) else line.encode(errors="replace") for line in text
+            )
+            self._write(b"\n".join(lines))
+        elif self.as_json and value is not None:
             self._write(json.dumps(value).encode())
 
     def event(self, kind: str, path: str, **more: Any) -> None:
@@ -51,6 +57,7 @@ class Output:
         if self.aside is None:
             self._write(line.encode())
         else:
+            self.bar.erase()
             self.aside.write(line + "\n")
             self.aside.flush()
 
@@ -59,6 +66,7 @@ class Output:
         if self.as_json:
             self._write(json.dumps({"error": name, "message": sentence}).encode())
         else:
+            self.bar.erase()
             sys.stdout.flush()
             print(self._styled(f"coord: {sentence}", "red"), file=sys.stderr, flush=True)
 
@@ -66,6 +74,7 @@ class Output:
         return click.style(line, fg=colour) if self.colours else line
 
     def _write(self, line: bytes) -> None:
+        self.bar.erase()
         sys.stdout.flush()
         sys.stdout.buffer.write(line + b"\n")
         sys.stdout.buffer.flush()

@@ -11,9 +11,10 @@ from typing import Final
 
 import attrs
 
-from coord.cli.shell.nodes import descendants
+from coord.cli.shell.bar import ProgressBar
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, whole
+from coord.cli.shell.walks import all_paths
 from coord.client import Client, NodeExists, NoNode, NotEmpty
 
 ROOT: Final = "/zookeeper/quota"
@@ -72,7 +73,7 @@ async def set_quota(shell: Shell, given: Arguments) -> None:
         raise UsageError(f"{path} cannot have a quota")
     if await zk.exists(path) is None:
         raise NoNode(path)
-    await _check_neighbours(zk, path)
+    await _check_neighbours(zk, path, shell.output.bar)
     await zk.ensure_path(ROOT + path)
     name = f"{ROOT}{path}/{LIMITS}"
     try:
@@ -135,14 +136,14 @@ async def _trim(zk: Client, path: str) -> None:
         path = path.rpartition("/")[0]
 
 
-async def _check_neighbours(zk: Client, path: str) -> None:
+async def _check_neighbours(zk: Client, path: str, bar: ProgressBar) -> None:
     parts = path.split("/")
     above = ["/".join(parts[:end]) for end in range(2, len(parts))]
     for each in above:
         if await zk.exists(f"{ROOT}{each}/{LIMITS}") is not None:
             raise UsageError(f"{path} has a parent {each} which has a quota")
     with suppress(NoNode):
-        async for each in descendants(zk, ROOT + path):
+        for each in await all_paths(zk, ROOT + path, bar):
             owner, _slash, name = each.rpartition("/")
             if name == LIMITS and owner != ROOT + path:
                 raise UsageError(f"{path} has a child {owner[len(ROOT) :]} which has a quota")

@@ -1,0 +1,172 @@
+"""What the shell does to a whole subtree, with a bounded number of requests in flight."""
+
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import trio
+
+from coord.cli.shell.bar import ProgressBar
+from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
+from coord.client.parallel import for_each
+
+AT_ONCE: Final = 500
+"""Znodes that are asked for together."""
+AHEAD_MAX: Final = 10 * AT_ONCE
+"""How far a walk reads ahead of the next path that is due."""
+RECOUNT_S: Final = 0.5
+"""How often the bar of `delete -r` asks what is left."""
+
+
+class WalkedPath(NamedTuple):
+    """A path that a walk has not handed out yet."""
+
+    path: str
+    is_listed: bool = False
+    """Whether its children were asked for; they follow it then."""
+    error: Exception | None = None
+    """What that has met; raised when the path is due."""
+
+
+async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str]], None]) -> None:
+    """Hand out the paths of a znode and of all below it, parents first, brothers by name.
+
+    What goes meanwhile is passed over; raises NoNode when the root is not there.
+    """
+    waiting = [WalkedPath(root)]  # the next one last
+    with bar.counting("listing", await _size(zk, root, bar)) as advance:
+        while waiting:
+            await _list_next(zk, root, waiting)
+            due = []
+            while waiting and waiting[-1].is_listed and waiting[-1].error is None:
+                due.append(waiting.pop().path)
+            take(due)
+            advance(len(due))
+            if waiting and (error := waiting[-1].error) is not None:
+                raise error
+
+
+async def _list_next(zk: Client, root: str, waiting: list[WalkedPath]) -> None:
+    """List the first znodes that are not listed yet, and put their children behind each."""
+    ahead: list[WalkedPath] = []
+    answers: dict[str, Answer[list[str]]] = {}
+    async with zk.batch() as batch:
+        while waiting and len(answers) < AT_ONCE and len(ahead) < AHEAD_MAX:
+            ahead.append(each := waiting.pop())
+            if not each.is_listed:
+                answers[each.path] = batch.get_children(each.path)
+    for each in reversed(ahead):
+        if each.is_listed:
+            waiting.append(each)
+            continue
+        try:
+            names = sorted(answers[each.path].result(), reverse=True)
+        except ZooKeeperError as error:
+            if each.path == root or not isinstance(error, NoNode):
+                waiting.append(WalkedPath(each.path, is_listed=True, error=error))
+        else:
+            waiting += [WalkedPath(f"{each.path.rstrip('/')}/{name}") for name in names]
+            waiting.append(WalkedPath(each.path, is_listed=True))
+
+
+async def _size(zk: Client, root: str, bar: ProgressBar) -> int:
+    """Return how many znodes a subtree has; 0 if no bar needs it, or the servers do not tell."""
+    if bar.is_shown:
+        with suppress(ZooKeeperError):
+            return 1 + await zk.get_all_children_number(root)
+    return 0
+
+
+async def all_paths(zk: Client, root: str, bar: ProgressBar) -> list[str]:
+    """Return all that `walk` hands out."""
+    paths: list[str] = []
+    await walk(zk, root, bar, paths.extend)
+    return paths
+
+
+async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> None:
+    """Delete a subtree, at most `batch` znodes at a time; none unless all can be listed."""
+    paths = await all_paths(zk, root, bar)
+    with bar.counting("deleting", len(paths)) as advance:
+        while paths:
+            some = paths[-batch:]
+            transaction = zk.transaction()
+            for path in reversed(some):  # children before their parents
+                transaction.delete(path)
+            try:
+                await transaction.commit()
+            except (NoNode, NotEmpty):
+                break  # others are at work in the same tree: one by one
+            except ValueError:  # so many long paths are more than a request holds
+                if len(some) == 1:
+                    raise
+                batch = len(some) // 2
+                continue
+            del paths[-batch:]
+            advance(len(some))
+    if paths:
+        await delete_recursively(zk, root, -1, bar)
+
+
+async def delete_recursively(zk: Client, root: str, version: int, bar: ProgressBar) -> None:
+    """Delete a subtree znode by znode, as the client does."""
+    if not bar.is_shown:
+        await zk.delete(root, version, recursive=True)
+        return
+
+    async def recount(left: int) -> None:
+        with bar.counting("deleting", left) as advance:
+            while True:
+                await trio.sleep(RECOUNT_S)
+                before, left = left, min(left, await _size(zk, root, bar))
+                advance(before - left)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(recount, await _size(zk, root, bar))
+        await zk.delete(root, version, recursive=True)
+        nursery.cancel_scope.cancel()
+
+
+async def set_all_acls(
+    zk: Client, root: str, acl: Sequence[Acl], version: int, bar: ProgressBar
+) -> list[str]:
+    """Replace the ACLs of a subtree; return its paths. The first refusal ends it.
+
+    No znode after the refused one is changed: a request is followed by others before its reply only
+    if the servers have accepted one for a znode with the same ACL.
+    """
+    paths = await all_paths(zk, root, bar)  # first, for the new ACL may forbid reading
+    accepted: set[Hashable] = set()
+
+    async def replace(path: str) -> None:
+        await zk.set_acls(path, acl, version)
+        advance(1)
+
+    with bar.counting("setting ACLs", len(paths)) as advance:
+        for start in range(0, len(paths), AT_ONCE):
+            some = paths[start : start + AT_ONCE]
+            conditions = await _conditions(zk, some, version)
+            together: list[str] = []
+            for path in some:
+                if conditions.get(path) in accepted:
+                    together.append(path)
+                    continue
+                await for_each(replace, together)
+                together.clear()
+                await replace(path)
+                accepted.add(conditions.get(path, path))
+            await for_each(replace, together)
+    return paths
+
+
+async def _conditions(zk: Client, paths: Sequence[str], version: int) -> dict[str, Hashable]:
+    """Return what decides whether each znode's ACL may be replaced, where that can be read."""
+    conditions: dict[str, Hashable] = {}
+
+    async def read(path: str) -> None:
+        with suppress(ZooKeeperError):  # the write will meet it, in its turn
+            acl, stat = await zk.get_acls(path)
+            conditions[path] = (tuple(acl), version in (-1, stat.aversion))
+
+    await for_each(read, paths)
+    return conditions
