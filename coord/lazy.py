@@ -3,6 +3,7 @@
 import gc
 import os
 import re
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -60,11 +61,12 @@ else:
 @contextmanager
 def lasting_imports() -> Iterator[None]:
     """For a command's imports: the garbage collector skips what they make, also at the exit."""
-    was_enabled = gc.isenabled()
+    was_enabled, modules = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:
         yield
     finally:
-        gc.freeze()
+        if len(sys.modules) > modules:
+            gc.freeze()
         if was_enabled:
             gc.enable()

@@ -1,29 +1,25 @@
-"""`coord lock` and `coord elect PATH -- COMMAND`: run a command while something is held.
+"""What `coord lock` and `coord elect` do: run a command while something is held.
 
 A guardian (`coord.cli.guardian`) ends the command before the deadline until which the servers have
 proved that it is held. The exit status is the command's own, except where it says what became of
-the hold; see the numbers below.
+the hold.
 """
 
-import os
 import signal
-import socket
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from functools import wraps
 from pathlib import Path
-from typing import IO, Any, Final, Literal, Self, get_args
+from typing import IO, Final, Literal, Self
 
 import attrs
-import click
 import trio
 
 from coord.cli import guardian
-from coord.cli.console import NOT_YET, UNAVAILABLE, in_seconds
+from coord.cli.console import NOT_YET, UNAVAILABLE
 from coord.cli.running import Child, Running, start_failure
-from coord.cli.servers import hosts_for_command, hosts_option
+from coord.cli.servers import hosts_for_command
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
 from coord.client.session import boottime
 from coord.frozen import frozen
@@ -193,91 +189,3 @@ class Holding(Running):
             if not child.has_left_some:
                 return
             await trio.sleep(LEFT_POLL_S)
-
-
-def default_data() -> str:
-    """Return what others see of the holder when it says nothing of itself."""
-    return f"{socket.gethostname()}:{os.getpid()}"
-
-
-_OPTIONS: Final = (
-    hosts_option,
-    click.option(
-        "--wait/--no-wait",
-        default=True,
-        show_default=True,
-        help=f"Whether to wait while another holds it, or to end with status {NOT_YET}.",
-    ),
-    click.option(
-        "--session-timeout",
-        show_default="COORD_SESSION_TIMEOUT, else 10",
-        metavar="TIME",
-        callback=in_seconds("s"),
-        help="Time after which the servers give up a holder that is silent.",
-    ),
-    click.option(
-        "--data",
-        default=default_data,
-        show_default="HOST:PID",
-        help="What others see of the holder.",
-    ),
-    click.option(
-        "--layout",
-        default="coord",
-        show_default=True,
-        type=click.Choice(get_args(LayoutName)),
-        help="Whose contenders to contend with: programs that use the same exclude each other.",
-    ),
-    click.argument("path"),
-    click.argument("command", nargs=-1, type=click.UNPROCESSED, required=True),
-)
-
-
-def held_options(
-    what: Literal["lock", "lead"], prefix: str
-) -> Callable[[Callable[[Wanted], None]], Callable[..., None]]:
-    """Give a function the command line of what holds something; it gets what is wanted."""
-
-    def decorate(function: Callable[[Wanted], None]) -> Callable[..., None]:
-        @wraps(function)
-        def run(**options: Any) -> None:
-            function(Wanted(what, prefix, **options))
-
-        for option in reversed(_OPTIONS):
-            option(run)
-        return run
-
-    return decorate
-
-
-@click.command()
-@held_options("lock", "COORD_LOCK")
-def lock(wanted: Wanted) -> None:
-    """Run COMMAND while holding the lock PATH.
-
-    COMMAND finds COORD_LOCK_TOKEN, the fencing token, COORD_LOCK_PATH, COORD_LOCK_ZNODE, the znode
-    that a transaction should check, and COORD_HOSTS in its environment. It runs in a process group
-    of its own, which gets the signals HUP, INT, QUIT, TERM, USR1 and USR2 sent to this process.
-    What it leaves running there is ended before the lock is released.
-
-    When the lock is lost, or cannot be proved any longer, the group gets SIGTERM, and SIGKILL
-    before the servers can give the lock to another: also if this process is stopped or killed.
-
-    Exit status: that of COMMAND, 128 + n when signal n ended it; 69 when the lock was lost or no
-    server answers, 75 when another holds it (with --no-wait), 1 when the servers refuse, 2 for
-    wrong usage, 126 or 127 when COMMAND cannot be started.
-    """
-    Holding(wanted).main()
-
-
-@click.command()
-@held_options("lead", "COORD_TERM")
-def elect(wanted: Wanted) -> None:
-    """Run COMMAND while leading at PATH. Those who observe PATH see --data.
-
-    COMMAND finds COORD_TERM_TOKEN, a number greater than that of every leader before,
-    COORD_TERM_PATH, COORD_TERM_ZNODE, the znode that a transaction should check, and COORD_HOSTS in
-    its environment. All else, signals, the end of a term that was lost and the exit status, is as
-    with `coord lock`. When COMMAND ends, so does the term.
-    """
-    Holding(wanted).main()

@@ -7,29 +7,34 @@ from keyword import iskeyword
 from types import FrameType
 
 import click
+from click.shell_completion import CompletionItem
 
 from coord.cli.hangups import Hangups
+from coord.lazy import lasting_imports
 
 COMMANDS = {
-    "backup": "coord.cli.backup",
-    "dev": "coord.cli.dev",
-    "elect": "coord.cli.hold",
-    "export": "coord.cli.export",
-    "import": "coord.cli.importing",
-    "leader": "coord.cli.ensemble",
-    "lock": "coord.cli.hold",
-    "member": "coord.cli.member",
-    "migrate": "coord.cli.migrate",
-    "quorum": "coord.cli.quorum",
-    "rescue": "coord.cli.rescue",
-    "restore": "coord.cli.restore",
-    "serve": "coord.cli.serve",
-    "settings": "coord.cli.ensemble",
-    "shell": "coord.cli.shell.command",
-    "status": "coord.cli.status",
-    "watch": "coord.cli.watch",
+    "backup": ("backup", "Take a backup, or check one."),
+    "dev": ("dev", "Run an ensemble on loopback."),
+    "elect": ("lock", "Run a command while leading."),
+    "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
+    "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
+    "leader": ("ensemble", "Say who is to lead."),
+    "lock": ("lock", "Run a command while holding a lock."),
+    "member": ("member", "Show or change who belongs to the ensemble."),
+    "migrate": ("migrate", "Move from a living ZooKeeper to an empty ensemble."),
+    "quorum": ("quorum", "Ask about quorum systems, or set another one."),
+    "rescue": ("rescue", "Found a new ensemble with one replica's data."),
+    "restore": ("restore", "Found a new ensemble with a backup."),
+    "serve": ("serve", "Run one replica."),
+    "settings": ("ensemble", "Show or change the settings that all replicas share."),
+    "shell": ("shell.command", "Run commands on znodes, as zkCli.sh does."),
+    "status": ("status", "Show every replica, and say what is wrong."),
+    "watch": ("watch", "Print a znode's data after each change."),
 }
-"""Command -> its module, which holds a click command of the same name: `import_` for `import`."""
+"""Command -> its module, and its line in `--help`, for which no module is imported.
+
+The module holds a click command of the same name: `import_` for `import`.
+"""
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 """These may run as services, and so may `backup --follow`: `Hangups` takes their SIGHUP."""
 
@@ -46,13 +51,26 @@ class Commands(click.Group):
         if name not in COMMANDS:
             return None
         attribute = f"{name}_" if iskeyword(name) else name
-        command: click.Command = getattr(import_module(COMMANDS[name]), attribute)
+        with lasting_imports():
+            module = import_module(f"coord.cli.{COMMANDS[name][0]}")
+        command: click.Command = getattr(module, attribute)
         return command
+
+    def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands in `--help`."""
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, line) for name, (_module, line) in COMMANDS.items()])
+
+    def shell_complete(self, context: click.Context, incomplete: str) -> list[CompletionItem]:
+        """The commands and the options that begin so."""
+        names = [name for name in COMMANDS if name.startswith(incomplete)]
+        commands = [CompletionItem(name, help=COMMANDS[name][1]) for name in names]
+        return commands + click.Command.shell_complete(self, context, incomplete)
 
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command; a service takes SIGHUP before its imports, which last a second."""
+        """Find the command; a service takes SIGHUP before its imports."""
         if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
             context.obj = context.with_resource(Hangups())
         return super().resolve_command(context, args)

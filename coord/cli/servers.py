@@ -1,6 +1,6 @@
 """Where the replicas are, and how a command speaks to them: as a client, or by a four-letter word.
 
-The client library is imported only where it is needed: `coord dev` does without.
+The rest of coord is imported only where it is needed: `--help` does without Trio and the client.
 """
 
 import os
@@ -11,12 +11,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from coord import names
-from coord.wire.address import Address, certified_name
-
 if TYPE_CHECKING:
     from coord.client import ClientConfig, Tls
     from coord.config import Config
+    from coord.wire.address import Address
 
 DEFAULT_HOSTS = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
 NOT_SET = "neither --hosts nor COORD_HOSTS is set"
@@ -63,6 +61,8 @@ def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None, ip: 
 
 
 def _connected(host: str, port: int) -> socket.socket:
+    from coord import names
+
     *others, last = names.look_up_blocking(host)
     for ip in others:
         with suppress(OSError):
@@ -71,6 +71,8 @@ def _connected(host: str, port: int) -> socket.socket:
 
 
 def _encrypted(plain: socket.socket, host: str, tls: ssl.SSLContext) -> socket.socket:
+    from coord.wire.address import certified_name
+
     return tls.wrap_socket(plain, server_hostname=certified_name(host))
 
 
@@ -91,7 +93,7 @@ def monitor(
     return {key.removeprefix("zk_"): printable(value) for key, _tab, value in rows}
 
 
-def said_by(address: Address, tls: ssl.SSLContext | None) -> dict[str, str] | None:
+def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | None:
     """What a replica says of itself; nothing where somebody else answers, None where nobody does.
 
     One may take clients in clear, or over TLS alone.

@@ -5,6 +5,7 @@ that no installation follows) a process would run old modules among new ones, an
 """
 
 import json
+import os
 import platform
 import subprocess
 from hashlib import blake2b
@@ -27,12 +28,9 @@ DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--a
 
 def version(package: Path = PACKAGE) -> str:
     """Return one line: `coord 0.1.0 (commit 0123456789ab, compiled, Python 3.11.2)`."""
-    from coord.status.four_letter_words import VERSION
-
-    number = VERSION.rpartition("-")[2]
     found = commit(package)
     facts = [f"commit {found}"] if found else []
-    return f"coord {number} ({', '.join([*facts, _build(package), _python()])})"
+    return f"coord {coord.__version__} ({', '.join([*facts, _build(package), _python()])})"
 
 
 def commit(package: Path) -> str:
@@ -59,7 +57,7 @@ def why_not_compiled(package: Path = PACKAGE) -> str:
 
 
 def _build(package: Path) -> str:
-    if not any(next(package.rglob(f"*{suffix}"), None) for suffix in EXTENSION_SUFFIXES):
+    if not _compiled_files(package):
         reason = why_not_compiled(package)
         return f"not compiled: {reason}" if reason else "not compiled"
     return "compiled from other sources: install it again" if outdated(package) else "compiled"
@@ -69,12 +67,21 @@ def _python() -> str:
     return f"Python {platform.python_version()}"
 
 
+def _compiled_files(package: Path) -> list[Path]:
+    """Every start of a replica looks, and `rglob` takes five times as long."""
+    found: list[Path] = []
+    for folder, folders, names in os.walk(package):
+        folders[:] = (each for each in folders if each != "__pycache__")
+        found += (Path(folder, name) for name in names if name.endswith(EXTENSION_SUFFIXES[-1]))
+    return sorted(found)
+
+
 def outdated(package: Path = PACKAGE) -> list[str]:
     """Return the modules whose compiled form is not that of the source beside it."""
     record = package / COMPILED
     digests = json.loads(record.read_text()) if record.exists() else {}
     found = []
-    for path in sorted(package.rglob(f"*{EXTENSION_SUFFIXES[-1]}")):  # all of them end in it
+    for path in _compiled_files(package):
         name, dot, suffix = path.name.partition(".")
         if dot + suffix in EXTENSION_SUFFIXES:
             source = path.with_name(f"{name}.py")

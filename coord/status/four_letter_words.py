@@ -12,12 +12,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import Final
 
+from coord import __version__
 from coord.consensus.configuration import MemberRole, shown_number
 from coord.operations.slices import Slices
 from coord.replica.measurements import Durations
 from coord.status.status import ConnectionStatus, Listing, Status
 
-VERSION: Final = "3.9.3-coord-0.1.0"
+VERSION: Final = f"3.9.3-coord-{__version__}"
 """The protocol level in front: kazoo and others read major.minor.patch from it."""
 BUILT_ON: Final = "2026-11-21 00:00 UTC"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"

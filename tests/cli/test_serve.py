@@ -3,7 +3,7 @@
 import pytest
 
 from coord.cli.joining import joined
-from coord.cli.serve import STOPPED, UNUSABLE, joining, reasons
+from coord.cli.serving import STOPPED, UNUSABLE, joining, reasons
 from coord.server import StartError, StopError
 from tests.storage.test_backups import config
 

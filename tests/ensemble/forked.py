@@ -17,7 +17,13 @@ from pathlib import Path
 
 FORKS = get_context("forkserver")
 FORKS.set_forkserver_preload(
-    ["coord.cli.main", "coord.cli.serve", "coord.cli.joining", "coord.server", "encodings.idna"]
+    [
+        "coord.cli.main",
+        "coord.cli.serve",
+        "coord.cli.joining",
+        "coord.cli.serving",
+        "encodings.idna",
+    ]
 )
 COMMAND = [sys.executable, "-m", "coord", "serve"]
 IS_USED = "PYTEST_VERSION" in os.environ

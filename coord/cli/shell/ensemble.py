@@ -1,8 +1,8 @@
 """Commands on the ensemble: its configuration, its version."""
 
-from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
+from coord import __version__
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError
 from coord.cli.znode import data_record, stat_record, stat_text
@@ -54,8 +54,4 @@ def _members_of(path: Path) -> str:
 
 async def show_version(shell: Shell, _given: Arguments) -> None:
     """Show the version of this shell."""
-    try:
-        number = version("coord")
-    except PackageNotFoundError:  # run from a folder of sources
-        number = "unknown"
-    shell.output.show({"version": number}, [f"coord CLI version: {number}"])
+    shell.output.show({"version": __version__}, [f"coord CLI version: {__version__}"])

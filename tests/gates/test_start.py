@@ -1,0 +1,72 @@
+"""What each entry point loads. `python -m benchmarks start` measures the seconds."""
+
+import sys
+from typing import get_args
+
+import pytest
+
+from coord.cli.lock import LAYOUTS
+from coord.client import LayoutName
+from tests.ensemble.commands import run
+
+TELLING = """
+import atexit, gc, sys
+
+def tell():
+    gc.unfreeze()
+    ours = [each for each in gc.get_objects() if type(each).__name__ in ("type", "ABCMeta")]
+    ours = [vars(each) for each in ours if each.__module__.startswith("coord.")]
+    print("\\n", sum(isinstance(each.get("__attrs_attrs__"), tuple) for each in ours), *sys.modules)
+
+atexit.register(tell)
+"""
+COORD = "from coord.cli.main import main; main(prog_name='coord')"
+LARGE = {"rich", "prompt_toolkit", "asyncio", "h11", "dns", "importlib.metadata"}
+NOT_FOR_A_CLIENT = {*LARGE, "cattrs", "dataclasses", "tomllib", "lmdb", "coord.state"}
+
+
+def loaded(program, *arguments, **environment):
+    """Return what it printed, how many classes attrs has written for it, and its modules."""
+    done = run(sys.executable, "-c", TELLING + program, *arguments, **environment)
+    assert done.returncode == 0, done.stderr
+    *said, last = done.stdout.splitlines()
+    classes, *modules = last.split()
+    return "\n".join(said), int(classes), set(modules)
+
+
+@pytest.mark.parametrize(
+    ("program", "classes_max", "unwanted"),
+    [
+        ("import coord.client", 15, {*NOT_FOR_A_CLIENT, "click", "json"}),
+        ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
+        ("import coord.cli.lock, coord.cli.hold", 15, NOT_FOR_A_CLIENT),
+        ("import coord.cli.shell.command", 20, NOT_FOR_A_CLIENT),
+        ("import coord.cli.serve, coord.cli.serving", 60, {*LARGE, "coord.client"}),
+    ],
+)
+def test_a_program_loads_only_what_it_needs(program, classes_max, unwanted):
+    _said, classes, modules = loaded(program)
+    assert modules & unwanted == set()
+    assert classes <= classes_max, "decorate classes with coord.frozen, not with attrs"
+
+
+@pytest.mark.parametrize("line", ["--version", "--help", "lock -h", "elect -h", "serve -h"])
+def test_help_needs_neither_trio_nor_attrs(line):
+    said, _classes, modules = loaded(COORD, *line.split())
+    assert "coord " in said
+    assert modules & {"trio", "attrs", *LARGE} == set()
+
+
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [("se", ["serve", "settings"]), ("--v", ["--version"]), ("lock --layout k", ["kazoo"])],
+)
+def test_completion_needs_neither_trio_nor_attrs(typed, offered):
+    words = {"COMP_WORDS": f"coord {typed}", "COMP_CWORD": str(len(typed.split()))}
+    said, _classes, modules = loaded(COORD, _COORD_COMPLETE="bash_complete", **words)
+    assert said.split() == [f"plain,{each}" for each in offered]
+    assert modules & {"trio", "attrs", *LARGE} == set()
+
+
+def test_lock_offers_the_layouts_of_the_client():
+    assert get_args(LayoutName) == LAYOUTS
