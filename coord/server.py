@@ -219,7 +219,7 @@ class Server:
                 nursery.start_soon(self._reporter.keep_looking_at_certificates)
                 for task in admin:
                     nursery.start_soon(task)
-                await self.loop.run(self._started, self._chores())
+                await self.loop.run(self._started, self._chores(listeners))
                 nursery.cancel_scope.cancel()
         except* (DamagedTree, StateDiffersError, OvertakenError) as group:
             self._prepare_anew(_first(group))
@@ -246,8 +246,9 @@ class Server:
         for writer in self._writers:
             writer.run(lambda: None)
 
-    def _chores(self) -> Chores:
+    def _chores(self, listeners: Listeners) -> Chores:
         return Chores(
+            listeners.follow_members,
             self._disk_space.look,
             self._open_files.look,
             MemoryTrimmer().look,

@@ -39,8 +39,6 @@ class Idleness:
         """The node's deadline at the last look: each heartbeat moves it."""
         self._allowed_ms: dict[int, int] = {}
         """Leader: what the newest report of each replica allows."""
-        self._awaited = 0
-        """Reports and echoes that are still to come after the last heartbeat."""
 
     @property
     def had_heartbeat(self) -> bool:
@@ -48,23 +46,13 @@ class Idleness:
         return self._node.deadline_ms != self._deadline_ms
 
     @property
-    def expects_input(self) -> bool:
-        """Whether more is likely to come within moments."""
-        return not self.is_idle or self._awaited > 0
-
-    def reporting(self, *, leads: bool) -> int:
-        """This replica reports; return what it allows."""
-        self._awaited = len(self._links.ready) if leads else 1
+    def allowed_ms(self) -> int:
+        """What this replica's report allows (rule 3)."""
         return self.interval_ms if self.is_idle else 0
 
     def reported(self, peer: int, allowed_ms: int) -> None:
-        """Another replica's report has come."""
+        """A report has come."""
         self._allowed_ms[peer] = allowed_ms
-        self._awaited -= 1
-
-    def echoed(self) -> None:
-        """Another replica has echoed the report."""
-        self._awaited = 0
 
     def link_changed(self, peer: int) -> None:
         """A link has come or gone: that is work, and the peer may be another process now."""
@@ -78,7 +66,7 @@ class Idleness:
             self._worked_ms, self._index = now_ms, node.last_index
         self.is_idle = now_ms - self._worked_ms >= self._settings.election_ms
         if self.is_idle or was_idle:
-            interval_ms = self.interval_ms if self.is_idle else 0
+            interval_ms = self.allowed_ms
             for peer in self._links.ready:
                 interval_ms = min(interval_ms, self._allowed_ms.get(peer, 0))
             node.pace(max(interval_ms, self._settings.heartbeat_ms))

@@ -515,12 +515,10 @@ class Replica:
         leader = self._leader
         if not leader:
             return
-        idle_ms = self.idleness.reporting(leads=leader == self.id)
-        self._tell(leader, self.sessions.take_report(idle_ms))
+        self._tell(leader, self.sessions.take_report(self.idleness.allowed_ms))
 
     def _reported(self, peer: int, message: Report) -> None:
-        if peer != self.id:
-            self.idleness.reported(peer, message.idle_ms)
+        self.idleness.reported(peer, message.idle_ms)
         echo = self.sessions.reported(peer, message)
         if echo is not None:
             self._tell(peer, echo)
@@ -528,7 +526,6 @@ class Replica:
     def _echoed(self, peer: int, message: Echo) -> None:
         if peer == self._leader and not self.reload.is_needed:
             if peer != self.id:
-                self.idleness.echoed()
                 self.writes.peer_latency.answered(self.now_ms - message.sent_ms)
             self.sessions.echoed(message)
 

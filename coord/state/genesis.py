@@ -37,7 +37,7 @@ FORMAT_LEVEL: Final = 8
 6. Voters may append without the leader: see `coord.consensus.windows`.
 7. Nothing new in the log. But nobody goes back to an older release from here on, so replicas may
    store what such a one would not see: see `coord.storage.write_ahead`.
-8. Rules that the second release does not know.
+8. Replicas answer a Ping: see `coord.replica.silence`.
    The settings name what passwords are hashed with: see `coord.state.passwords`.
    An entry has a budget: a session with many ephemeral nodes ends in slices, and so is a quota over
    many znodes counted (`coord.operations.sessions`, `coord.operations.quotas`). A multi changes at

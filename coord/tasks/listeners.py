@@ -184,6 +184,8 @@ class Listeners:
         # Apart: clients that begin many and finish none keep no replica from the others.
         self._client_handshakes, self._peer_handshakes = Handshakes(), Handshakes()
         self._nursery: trio.Nursery
+        self._dialing: dict[int, trio.CancelScope] = {}
+        """Ends the task that keeps the link to each member."""
         self._hears_peers = False
 
     def open(self) -> None:
@@ -213,25 +215,23 @@ class Listeners:
         """Dial, and admit who comes, with tasks of this nursery."""
         self._nursery = nursery
         self._replica.links.on_silence = lambda link: nursery.start_soon(self._close_if_dead, link)
-        nursery.start_soon(self._follow_members)
+        self.follow_members()
         nursery.start_soon(self._doubt_own_name)
 
-    async def _follow_members(self) -> None:
-        """Keep a link to each member, as long as it is one."""
-        dialing: dict[int, trio.CancelScope] = {}
-        while True:
-            others = set(self._replica.node.others)
-            if others and not self._hears_peers:
-                try:
-                    self._listen_to_peers()
-                except ListenError as error:
-                    self._complaints.say(str(error))
-            for other in dialing.keys() - others:
-                dialing.pop(other).cancel()
-            for other in others - dialing.keys():
-                dialing[other] = trio.CancelScope()
-                self._nursery.start_soon(self._keep_link, other, dialing[other])
-            await trio.sleep(LOOK_AGAIN_S)
+    def follow_members(self) -> float:
+        """Keep a link to each member, as long as it is one; a chore."""
+        others, dialing = set(self._replica.node.others), self._dialing
+        if others and not self._hears_peers:
+            try:
+                self._listen_to_peers()
+            except ListenError as error:
+                self._complaints.say(str(error))
+        for other in dialing.keys() - others:
+            dialing.pop(other).cancel()
+        for other in others - dialing.keys():
+            dialing[other] = trio.CancelScope()
+            self._nursery.start_soon(self._keep_link, other, dialing[other])
+        return LOOK_AGAIN_S
 
     def _places(self, other: int) -> list[Address]:
         """Where a replica may be reached: by the file, and by the log's configuration."""

@@ -17,6 +17,7 @@ from coord.storage.log import DurableLog
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chores
 from coord.tasks.disk_waits import DiskWaits
+from coord.tasks.doze import Doze
 from coord.tasks.poller import Poller
 from coord.tasks.writer import Writer
 
@@ -77,17 +78,20 @@ class ReplicaLoop:
         self.round(0.0)
         started()
         replica, linger_s, breath_ms = self._replica, 0.0, clock_ms()
+        doze = Doze(self._poller.fileno())
         while not self._is_stopping:
             has_more = self.round(linger_s)
-            chores.do(self._last_round_ms, is_idle=replica.idleness.is_idle)
+            is_idle = replica.idleness.is_idle
+            chores.do(self._last_round_ms, is_idle=is_idle)
             if has_more:
                 linger_s = 0.0
             elif replica.awaits_more_writes:
                 linger_s = GROUP_COMMIT_LINGER_S
-            elif (self._was_ready or not linger_s) and replica.idleness.expects_input:
+            elif not is_idle and (self._was_ready or not linger_s):
                 linger_s = LINGER_S
             else:
-                await self._sleep()
+                if not (is_idle and doze.wait(self._left_ms)):
+                    await self._sleep()
                 linger_s, breath_ms = 0.0, clock_ms()
             if self._last_round_ms - breath_ms > BUSY_MS:
                 await trio.lowlevel.checkpoint()
@@ -102,8 +106,12 @@ class ReplicaLoop:
 
     def hurry(self) -> None:
         """Have the next round in time, though it was not due so early at the last look."""
-        left_ms = max(0, self._replica.due_ms - clock_ms())
-        self._alarm.deadline = trio.current_time() + left_ms / 1000
+        self._alarm.deadline = trio.current_time() + self._left_ms / 1000
+
+    @property
+    def _left_ms(self) -> int:
+        """Until the next round is due."""
+        return max(0, self._replica.due_ms - clock_ms())
 
     def stop(self) -> None:
         """End `run`; from another task of the same thread."""

@@ -59,7 +59,8 @@ def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
 
 def test_a_replica_of_an_older_release_gets_every_heartbeat():
     ensemble, _client = idle()
-    ensemble[ensemble.followers[0]].replica.idleness.reporting = lambda **_leads: 0
+    sessions = ensemble[ensemble.followers[0]].replica.sessions
+    sessions.take_report = lambda _idle_ms, take=sessions.take_report: take()
     ensemble.run(500)
     assert heartbeats_in(ensemble, 3000) >= 26
 

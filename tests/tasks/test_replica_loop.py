@@ -17,7 +17,7 @@ class GatheringReplica:
     applied = None
     can_go_on = is_behind = False
     configuration = b""
-    idleness = SimpleNamespace(is_idle=False, expects_input=True)
+    idleness = SimpleNamespace(is_idle=False)
 
     def __init__(self):
         self.measurements = Measurements()
@@ -38,6 +38,7 @@ def loop_of(replica, writers=()):
     poller = SimpleNamespace(wait=lambda _s: [], serve=lambda _ready: None, flush_all=lambda: None)
     log = SimpleNamespace(note=lambda: None)
     checkpointer = SimpleNamespace(keep=lambda *_arguments: False, overloaded=False)
+    poller.fileno = lambda: 0
     loop: Any = ReplicaLoop
     return loop(replica, poller, log, writers, checkpointer)
 

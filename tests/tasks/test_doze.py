@@ -1,0 +1,57 @@
+"""A loop that dozes keeps no other task waiting."""
+
+import signal
+import socket
+import threading
+
+import pytest
+import trio
+import trio.testing
+
+from coord.tasks.doze import Doze
+
+FOR_EVER_MS = 600_000
+
+
+@pytest.fixture
+def pair():
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        yield ours, theirs
+
+
+async def test_it_wakes_for_its_descriptor_and_at_its_time_without_trio(pair):
+    doze = Doze(pair[0].fileno())
+    await trio.testing.wait_all_tasks_blocked()
+    assert doze.wait(1)
+    pair[1].send(b"x")
+    assert doze.wait(FOR_EVER_MS)
+
+
+async def test_it_gives_way_to_a_task_that_can_run_and_to_a_deadline(pair, nursery):
+    doze = Doze(pair[0].fileno())
+    nursery.start_soon(trio.lowlevel.checkpoint)
+    assert not doze.wait(FOR_EVER_MS)
+    await trio.testing.wait_all_tasks_blocked()
+    with trio.move_on_after(0.01):
+        assert not doze.wait(FOR_EVER_MS)
+        await trio.sleep_forever()
+
+
+@pytest.mark.parametrize("cause", ["socket", "thread", "signal"])
+async def test_it_gives_way_to_whatever_wakes_another_task(pair, nursery, cause):
+    token = trio.lowlevel.current_trio_token()
+    causes = {
+        "socket": lambda: pair[0].send(b"x"),
+        "thread": lambda: token.run_sync_soon(int),
+        "signal": lambda: signal.raise_signal(signal.SIGWINCH),
+    }
+    nursery.start_soon(trio.lowlevel.wait_readable, pair[1])
+    await trio.testing.wait_all_tasks_blocked()
+    with trio.open_signal_receiver(signal.SIGWINCH):  # which ends nobody
+        thread = threading.Thread(target=causes[cause])
+        thread.start()
+        assert not Doze(pair[0].fileno()).wait(FOR_EVER_MS)
+        thread.join()
+    nursery.cancel_scope.cancel()
+    await trio.testing.wait_all_tasks_blocked()
