@@ -29,7 +29,7 @@ As in kazoo, `lock` of the kazoo layout does not see those who read: beside read
 
 import re
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Literal, TypeVar
 
 import attrs
@@ -49,6 +49,9 @@ Kind = Literal["write", "read", "upgrade"]
 _SESSION_BITS = (1 << 64) - 1
 
 _NUMBER = r"(-?\d{10,})$"
+
+_SIGN = "c002d000"
+"""Tells our contenders from Go's, and from those of releases that delete no strays."""
 
 
 @attrs.frozen(order=True)
@@ -88,6 +91,10 @@ class Layout:
         if found is None:
             return _FOREIGN.parse(name) if self.aliases else None
         return Contender(int(found[2]), name, self.tags[found[1]])
+
+    def contenders(self, names: Iterable[str]) -> list[Contender]:
+        """Return the contenders among these names, the first one first."""
+        return sorted(each for each in map(self.parse, names) if each is not None)
 
     def names(self, kind: Kind, marker: str, session_id: int) -> list[str]:
         """Return what the servers shall append a number to: for its znode, and for the aliases."""
@@ -146,7 +153,7 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
     # Curator compares a name that it does not know with the numbers of the others. With a letter
     # first it comes last; "00a..." would come before 0100000000, and each would wait for the other.
-    return attrs.evolve(_COORD, aliases=aliases, sign="c")
+    return attrs.evolve(_COORD, aliases=aliases, sign=_SIGN)
 
 
 _COORD_LOCK = _known_as({"write": ("__lock__", "-lock-")})
@@ -211,10 +218,10 @@ _ZK = Layout(
     {"lock-": "write", "__": "write"},
     dashes=False,
     container=False,
-    sign="c002d000",
+    sign=_SIGN,
 )
 
-_GO = re.compile(rf"_c_(?!{_ZK.sign})[0-9a-f]{{32}}-lock-\d{{10,}}")
+_GO = re.compile(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
 _UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 

@@ -57,7 +57,7 @@ from coord.client.recipes.layouts import Contender, Kind, Layout
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.recipes.lines import Lines, Turn
 from coord.client.recipes.multi import MultiFailed
-from coord.client.recipes.strays import Strays, Sweeping
+from coord.client.recipes.strays import Sweeping, may_hold
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.standstill import watch_end
@@ -200,7 +200,7 @@ class Queue:
         self, session: Session | None = None, *, watch: bool = False
     ) -> list[Contender]:
         """Return all contenders, the first one first."""
-        return self._parse(await self._names(session, watch=watch))
+        return self.layout.contenders(await self._names(session, watch=watch))
 
     async def _names(self, session: Session | None, *, watch: bool = False) -> list[str]:
         while True:
@@ -211,10 +211,6 @@ class Queue:
                     return []
             else:
                 return names
-
-    def _parse(self, names: Sequence[str]) -> list[Contender]:
-        parsed = (self.layout.parse(name) for name in names)
-        return sorted(each for each in parsed if each is not None)
 
     async def put_next(self, place: Place, data: bytes) -> bool:
         """Bring the first contender with these data right behind the place that holds.
@@ -284,7 +280,8 @@ class Queue:
         if not self.layout.aliases:
             return Leftover(session, self.parent, self.layout.marker())
         changes = self.calls.watches.wait_for(self.parent, WatcherType.CHILDREN)
-        return Sweeping(session, self.parent, self.layout.marker(), changes=changes)
+        marker = self.layout.marker()
+        return Sweeping(session, self.parent, marker, layout=self.layout, changes=changes)
 
     async def _session(self) -> Session:
         if self.base is not None:
@@ -294,10 +291,10 @@ class Queue:
     async def _look(self, session: Session) -> None:
         """Raise WouldBlock when somebody is before us already."""
         with suppress(SessionExpired):  # who joins then finds out, and begins anew
-            contenders = await self.contenders(session)
-            strays = Strays(self.calls, self.parent, session)
-            if self.layout.aliases and await strays.begin_with_mark(contenders):
-                return
+            names = await self._names(session)
+            contenders = self.layout.contenders(names)
+            if self.layout.aliases:
+                contenders = may_hold(contenders, names)
             if self._blocker(contenders, Contender(_LAST, "", self.kind)) is not None:
                 raise self._would_block()
 
@@ -319,15 +316,14 @@ class Queue:
         return await create(self.calls, leftover, requests)
 
     async def _wait_for_turn(self, place: Place, *, wait: bool) -> None:
-        strays = Strays(self.calls, self.parent, place.session)
         while True:
             if isinstance(place.leftover, Sweeping):
-                names = await place.leftover.look(self.calls)
+                names, contenders = await place.leftover.look(self.calls)
             else:
                 names = await self._names(place.session)
+                contenders = self.layout.contenders(names)
             if not place.names.issubset(names):
                 raise Displaced  # also without one alias: that library would let others pass us
-            contenders = self._parse(names)
             if not have_order(contenders):
                 path = self.calls.user_path(self.parent)
                 raise ValueError(
@@ -338,11 +334,6 @@ class Queue:
             before = self._blocker(contenders, ours)
             if before is None:
                 return
-            ahead = contenders[: contenders.index(before) + 1]
-            if self.layout.aliases and (found := await strays.among(ahead)):
-                if ahead[0].name in found and await strays.delete(ahead, found):
-                    continue
-                before = next((each for each in ahead[::-1] if each.name not in found), before)
             if not wait:
                 raise self._would_block()
             await self.wait_until_gone(f"{self.parent}/{before.name}", place.session)

@@ -1,24 +1,21 @@
 """The znodes that go-zookeeper's Lock leaves behind in a queue of our own layout.
 
 That Lock creates its znode, lists the queue, and returns an error if it cannot parse every name
-there. It does not delete its znode then, which stays until the session ends. It cannot parse the
-name by which our first release knows a contender, and no name suits both. So a Go contender never
-gets in while a znode of ours is there, and its znode, a stray, would hold up everybody.
+there, as it cannot ours. Its znode, a stray, stays until the session ends and holds up everybody.
+The Lock never looks for its own znode: if that is deleted, a late listing lets it in unseen.
 
-A znode is known to be a stray when it stood behind another one while ours was there. The first of a
-queue may hold the lock, and is waited for. A contender that holds or leaves deletes the strays
-behind it, and one that waits those before it.
+So strays are deleted only behind a guard: a persistent child that Go cannot parse either. A
+contender creates the guard while its own znode is there, so from its coming on every listing of
+Go's fails. The first of the queue may hold the lock already. No later znode of Go's ever will, and
+the guard records that number for all who come after.
 
-Go's Lock does not look for its own znode: if it lists the queue only after that was deleted and we
-have left, it goes in unseen. So our znode stays for `GRACE_SECONDS` after Go had reason to list.
-While a Go program tries again and again, there is no such pause. Then one stray is marked and
-stays: it keeps the later tries out, and tells our next contender that none of them holds.
+The guard goes `QUIET_MS` after the last Go program whose znode was deleted had reason to list.
 """
 
+import json
 import logging
-from collections.abc import Sequence
 from contextlib import suppress
-from itertools import takewhile
+from typing import Self
 
 import attrs
 import trio
@@ -26,48 +23,114 @@ import trio
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes import multi
-from coord.client.recipes.layouts import Contender, is_surely_go, may_be_go
+from coord.client.recipes.layouts import LOCKS, Contender, Layout, is_surely_go, may_be_go
 from coord.client.recipes.leftovers import Leftover
 from coord.client.recipes.multi import MultiFailed
-from coord.client.session import Session
-from coord.client.watch_registry import Waiter
-from coord.frozen import define, frozen
-from coord.wire.errors import NoAuth, NoNode, ZooKeeperError
+from coord.client.watch_registry import Waiter, WatchSet
+from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import MultiOperation
+from coord.wire.numbers import WatcherType
 
-GRACE_SECONDS = 0.5
-"""How long a Go program is given for the one request that follows the creation of its znode."""
+GUARD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
+"""Go's error shows it, from its last dash on. With a letter first, Curator sorts it last."""
 
-PATROL_SECONDS = 2.0
+QUIET_MS = 600_000
+"""A Go program that stands still for so long has lost its session, and with it any lock."""
+
+PAUSE_SECONDS = 0.1
 """A holder looks at a queue that changes no more often than this."""
+
+SHORT_HOLD_SECONDS = 1.0
+"""A holder begins to watch its heir after so long, so that a shorter hold costs no request."""
 
 AT_ONCE = 500
 """Strays that one transaction deletes."""
 
-MARK = b"left behind by go-zookeeper's Lock: it holds nothing"
+SESSIONS_MAX = 32
+"""Sessions of Go programs that a guard remembers."""
 
 _log = logging.getLogger("client.recipes.strays")
 
 
-@define(eq=False)
-class Sweeping(Leftover):
-    """A contender's znode, which takes the strays behind it along when it goes."""
+def may_hold(queue: list[Contender], names: list[str]) -> list[Contender]:
+    """Return the contenders without those that a contender of ours may find to be strays."""
+    spared = 0 if GUARD in names else 1
+    return queue[:spared] + [each for each in queue[spared:] if not may_be_go(each.name)]
 
+
+@attrs.frozen
+class GoGuard:
+    """What the guard's znode holds."""
+
+    first: int = attrs.field(converter=int)
+    """No znode of Go's with this number, or a higher one, holds the lock."""
+    sessions: tuple[int, ...] = attrs.field(default=(), converter=tuple[int, ...])
+    """The latest that are known to be Go's."""
+    is_quiet: bool = False
+    """False while a Go program whose znode was deleted may wait for one that is still there."""
+
+    def knowing(self, session: int) -> Self:
+        """Return it with one more session of Go's."""
+        others = (each for each in self.sessions if each != session)
+        return attrs.evolve(self, sessions=(*others, session)[-SESSIONS_MAX:])
+
+
+@attrs.define(eq=False)
+class Sweeping(Leftover):
+    """A contender's znode, beside which strays are deleted whenever it lists the queue."""
+
+    layout: Layout = attrs.field(kw_only=True)
     changes: Waiter = attrs.field(kw_only=True)
     """Tells of changes in the queue, so that an uncontended lock needs no second look."""
-    _is_clear: bool = attrs.field(default=False, init=False)
-    """Whether the latest look has shown no znode of Go's."""
+    _is_swept: bool = attrs.field(default=False, init=False)
+    """Whether the latest look came to its end."""
+    _heir: str | None = attrs.field(default=None, init=False)
+    """The next contender that sweeps: while it is there, new strays are left to it."""
 
-    async def look(self, calls: Calls) -> list[str]:
-        """Return the names in the queue."""
-        self._is_clear = False
-        self.changes.lower_flag()
-        try:
-            names, _ = await calls.children(self.parent, watch=True, session=self.session)
-        except NoNode:
-            return []
-        self._is_clear = not any(map(may_be_go, names))
-        return names
+    async def look(self, calls: Calls) -> tuple[list[str], list[Contender]]:
+        """Return the names in the queue, and the contenders in order but for deleted strays."""
+        self._is_swept, self._heir = False, None
+        while True:
+            self.changes.lower_flag()
+            try:
+                names, _ = await calls.children(self.parent, watch=True, session=self.session)
+            except NoNode:
+                return [], []
+            queue = self.layout.contenders(names)
+            own = next((each for each in queue if self._path(each.name) == self.path), None)
+            if own is None or any(each.rpartition("/")[2] not in names for each in self.aliases):
+                return names, queue
+            gone: list[str] = []
+            try:
+                if GUARD in names or any(may_be_go(each.name) for each in queue[1:]):
+                    gone = await self._sweep(calls, names, queue)
+            except (ReplyLost, NoNode, NodeExists, BadVersion):
+                continue  # the queue or the guard has changed
+            except SessionExpired:
+                raise
+            except ZooKeeperError as error:
+                _log.warning("%s: znodes of Go stay: %r", calls.user_path(self.parent), error)
+            if len(gone) < AT_ONCE:
+                queue = [each for each in queue if each.name not in gone]
+                heirs = (each for each in queue if each.name.startswith(self.layout.sign))
+                self._heir = next((self._path(each.name) for each in heirs if each > own), None)
+                self._is_swept = True
+                return names, queue
+
+    async def patrol(self, calls: Calls, scope: trio.CancelScope) -> None:
+        """Delete strays while the lock is held, for a holder that is killed takes none along."""
+        with scope, suppress(ClientClosed, ZooKeeperError):
+            while True:
+                if (heir := self._heir) is None:
+                    await self.changes.wait()
+                else:
+                    await trio.sleep(SHORT_HOLD_SECONDS)
+                    with WatchSet(calls.watches) as watched:
+                        watched.expect(heir, WatcherType.DATA)
+                        if await calls.exists(heir, watch=True, session=self.session):
+                            await watched.wait()
+                await self.look(calls)
+                await trio.sleep(PAUSE_SECONDS)
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it; NoNode when it is not there."""
@@ -75,123 +138,83 @@ class Sweeping(Leftover):
             self.path = self.path or await self.find(calls)
             if self.path is None:
                 return
-            with suppress(MultiFailed, NoAuth):  # our own must go, whatever becomes of those
-                if strays := await self._sweep(calls):
-                    # Together, so that no further try falls between the two.
-                    deletes = map(multi.delete, (self.path, *self.aliases, *strays))
-                    await multi.commit(calls, *deletes, session=self.session)
+            if self._heir is not None:
+                with suppress(MultiFailed):
+                    deletes = map(multi.delete, (self.path, *self.aliases))
+                    check = multi.check(self._heir)
+                    await multi.commit(calls, *deletes, check, session=self.session)
                     return
+            if self._heir is not None or self.changes.is_raised or not self._is_swept:
+                with suppress(ZooKeeperError):  # our own must go, whatever becomes of the strays
+                    await self.look(calls)
             await Leftover.take_away(self, calls)
         finally:
-            self._is_clear = False
+            self._is_swept = False
             calls.watches.leave(self.changes)
 
-    async def patrol(self, calls: Calls, scope: trio.CancelScope) -> None:
-        """Delete strays while the lock is held, for a holder that is killed takes none along."""
-        with scope, suppress(ClientClosed, ZooKeeperError):
-            while True:
-                if self._is_clear:
-                    await self.changes.wait()
-                await trio.sleep(PATROL_SECONDS)
-                try:
-                    if strays := await self._sweep(calls):
-                        await self._commit(calls, *map(multi.delete, strays))
-                except MultiFailed as failed:
-                    if not isinstance(failed.error, NoNode):
-                        return
-                except ReplyLost:
-                    continue
-
-    async def _sweep(self, calls: Calls) -> list[str]:
-        """Return the paths of the strays that may go; where more come, mark one instead."""
-        if self._is_clear and not self.changes.is_raised:
+    async def _sweep(self, calls: Calls, names: list[str], queue: list[Contender]) -> list[str]:
+        """Delete up to `AT_ONCE` strays and return them; create, renew or delete the guard."""
+        if queue[0].number < 0:
+            return []  # ZooKeeper has run out of numbers: they tell no order
+        path = self._path(GUARD)
+        found = await calls.get(path, session=self.session) if GUARD in names else None
+        guard = GoGuard(queue[0].number + 1)
+        if found is not None:
+            with suppress(ValueError, TypeError):  # somebody has written something else there
+                guard = GoGuard(**json.loads(found.data))
+        head = LOCKS["zk"].contenders(names)[0].name
+        guard, strays = await self._strays(calls, queue, guard, head)
+        strays = strays[-AT_ONCE:]  # the last ones first, for the head may be one
+        first = next(each.name for each in queue if each.name not in strays)
+        is_first = self._path(first) == self.path
+        if not strays and (found is None or not is_first):
             return []
-        old = await self._behind(calls)
-        if not old:
+        if not strays and found is not None and guard.is_quiet:
+            own = await calls.exists(self._path(first), session=self.session)
+            if own is not None and own.ctime_ms - found.stat.mtime_ms > QUIET_MS:
+                await self._commit(calls, multi.delete(path, found.stat.version))
             return []
-        await trio.sleep(GRACE_SECONDS)
-        now = await self._behind(calls)
-        left = sorted(old & now, key=_number)[:AT_ONCE]
-        paths = {name: f"{self.parent}/{name}" for name in left}
-        if left:
-            _tell(calls, self.parent)
-        sure = next(filter(is_surely_go, left), None)
-        if sure is None or len(left) == len(now):
-            return list(paths.values())
-        mark = multi.set_data(paths.pop(sure), MARK)
-        await self._commit(calls, mark, *map(multi.delete, paths.values()))
-        return []
+        data = json.dumps(attrs.asdict(guard) | {"is_quiet": is_first}).encode()
+        if found is None:
+            write = multi.create(path, data)
+        else:
+            write = multi.set_data(path, data, found.stat.version)
+        deletes = (multi.delete(self._path(name)) for name in strays)
+        await self._commit(calls, multi.check(self._path(head)), write, *deletes)
+        if found is None:
+            _log.warning(
+                '%s: go-zookeeper\'s Lock fails beside the layout "coord", and this znode keeps it'
+                ' out. To take turns with it, use the layout "zk" and delete the znode',
+                calls.user_path(path),
+            )
+        return strays
 
-    async def _behind(self, calls: Calls) -> set[str]:
-        names = await self.look(calls)
-        own = (self.path or "").rpartition("/")[2]
-        if own not in names:
-            return set()
-        return {name for name in filter(may_be_go, names) if _number(name) > _number(own)}
+    async def _strays(
+        self, calls: Calls, queue: list[Contender], guard: GoGuard, head: str
+    ) -> tuple[GoGuard, list[str]]:
+        """Return the guard with what is learnt here, and the strays in order.
+
+        Released clients with the layout "zk" pass the guard, and some names may be theirs or Go's.
+        Behind `head`, the first that those clients see, none of them holds, and one that loses its
+        znode joins again. The head itself is a stray only if its name or its session is Go's.
+        """
+        late = [each.name for each in queue if each.number >= guard.first and may_be_go(each.name)]
+        sure = next(filter(is_surely_go, reversed(late)), None)
+        if sure and (stat := await calls.exists(self._path(sure), session=self.session)):
+            guard = guard.knowing(stat.ephemeral_owner)
+        if head in late and not is_surely_go(head):
+            stat = await calls.exists(self._path(head), session=self.session)
+            if stat is None or stat.ephemeral_owner not in guard.sessions:
+                late.remove(head)
+        return guard, late
 
     async def _commit(self, calls: Calls, *operations: MultiOperation) -> None:
-        await multi.commit(calls, multi.check(self.path or ""), *operations, session=self.session)
-
-
-@frozen
-class Strays:
-    """What one waiting contender knows of the strays before it."""
-
-    calls: Calls
-    parent: str
-    session: Session
-    _seen_behind: set[str] = attrs.field(factory=set, init=False)
-
-    async def among(self, ahead: Sequence[Contender]) -> set[str]:
-        """Return the names of the strays. `ahead` are in order, listed while our znode is there."""
-        self._seen_behind.update(each.name for each in ahead[1:] if is_surely_go(each.name))
-        if await self.begin_with_mark(ahead):
-            self._seen_behind.add(ahead[0].name)
-        found: set[str] = set()
-        is_stray = False
-        for each in ahead:
-            # Right behind a stray nobody holds, and the two are deleted together.
-            is_stray = each.name in self._seen_behind or (is_stray and may_be_go(each.name))
-            if is_stray:
-                found.add(each.name)
-        return found
-
-    async def begin_with_mark(self, contenders: Sequence[Contender]) -> bool:
-        """Tell whether the first of these was marked as a stray."""
-        if contenders and is_surely_go(contenders[0].name):
-            with suppress(NoNode, NoAuth):
-                path = f"{self.parent}/{contenders[0].name}"
-                return (await self.calls.get(path, session=self.session)).data == MARK
-        return False
-
-    async def delete(self, ahead: Sequence[Contender], names: set[str]) -> bool:
-        """Delete the strays with which the queue begins; False where that is not permitted."""
-        _tell(self.calls, self.parent)
-        first = takewhile(names.__contains__, (each.name for each in ahead))
-        paths = [f"{self.parent}/{name}" for name in first]
+        """Carry these out if our znodes, at which Go fails, are still there."""
+        checks = map(multi.check, (self.path or "", *self.aliases))
         try:
-            while paths:  # the first one last: as long as it is there, none of the others goes in
-                deletes = map(multi.delete, paths[-AT_ONCE:])
-                checks = [multi.check(paths[0])]
-                await multi.commit(self.calls, *checks, *deletes, session=self.session)
-                del paths[-AT_ONCE:]
+            await multi.commit(calls, *checks, *operations, session=self.session)
         except MultiFailed as failed:
-            return isinstance(failed.error, NoNode)
-        except ReplyLost:
-            pass  # the next listing tells
-        finally:
-            with trio.CancelScope(shield=True):
-                await trio.sleep(GRACE_SECONDS)
-        return True
+            raise failed.error from None
 
-
-def _number(name: str) -> int:
-    return int(name.rpartition("-")[2])
-
-
-def _tell(calls: Calls, parent: str) -> None:
-    _log.warning(
-        '%s: go-zookeeper\'s Lock fails beside the layout "coord", and its znodes are deleted:'
-        ' to take turns with it, use the layout "zk"',
-        calls.user_path(parent),
-    )
+    def _path(self, name: str) -> str:
+        return f"{self.parent}/{name}"

@@ -22,8 +22,7 @@ from tests.client.waiting import contenders, is_taken, is_waited_for, leave, unt
 @pytest.mark.parametrize(
     ("take", "reads_max"),
     [
-        # Who leaves a queue that has changed looks for what Go has left there.
-        (lambda zk: zk.lock("/x"), 3),
+        (lambda zk: zk.lock("/x"), 2),
         # Who is in the door looks for kazoo's permits, and at the limit and ours; the next comes.
         (lambda zk: zk.semaphore("/x", 1), 8),
     ],

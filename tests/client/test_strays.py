@@ -5,49 +5,62 @@ one.
 """
 
 import itertools
+import random
+from collections import Counter
+from contextlib import suppress
 
+import attrs
 import pytest
 import trio
 
-from coord.client.recipes.layouts import ELECTIONS, LOCKS, SHARED
-from coord.wire.errors import NoNode
+from coord.client import testing
+from coord.client.recipes import multi, strays
+from coord.client.recipes.layouts import ELECTIONS, LOCKS, SEEN, SHARED, may_be_go
+from coord.client.recipes.strays import GUARD, Sweeping
+from coord.console.contenders import contender
+from coord.wire.errors import NoAuth, NoNode
+from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
 
+SURELY_GO = "f" * 28
 LIKE_A_UUID = "0123456789ab4def8123456789ab"
 """One of 64 markers of Go's looks as those do that released clients give in the layout "zk"."""
 
 holds = pytest.mark.parametrize("hold", ["lock", "write_lock", "read_lock", "lead"])
+markers = pytest.mark.parametrize("marker", [SURELY_GO, LIKE_A_UUID])
 
 
 class GoLock:
-    """One try of a Go program."""
+    """One try of a Go program. `stall` is awaited before each listing."""
 
     _tries = itertools.count()
 
-    def __init__(self, zk, marker="f" * 28):
-        self.zk = zk
-        self.path = f"/x/_c_{marker}{next(self._tries) % 65536:04x}-lock-"
+    def __init__(self, zk, marker=SURELY_GO, parent="/x", stall=trio.lowlevel.checkpoint):
+        self.zk, self.parent, self.stall = zk, parent, stall
+        self.path = f"{parent}/_c_{marker}{next(self._tries) % 65536:04x}-lock-"
 
     @staticmethod
     def number(name):
         return int(name.rpartition("lock-" if "lock-" in name else "__")[2])
 
     async def join(self):
-        await self.zk.ensure_path("/x")
+        await self.zk.ensure_path(self.parent)
         self.path = await self.zk.create(self.path, ephemeral=True, sequence=True)
         return self
 
     async def wait(self):
         """Whether it holds; False for the error after which its znode stays."""
         while True:
+            await self.stall()
+            listed = await self.zk.get_children(self.parent)
             try:
-                names = {self.number(name): name for name in await self.zk.get_children("/x")}
+                names = {self.number(name): name for name in listed}
             except ValueError:
                 return False
             ahead = [number for number in names if number < self.number(self.path)]
             if not ahead:
                 return True
-            async for znode in self.zk.watch(f"/x/{names[max(ahead)]}"):
+            async for znode in self.zk.watch(f"{self.parent}/{names[max(ahead)]}"):
                 if znode is None:
                     break
 
@@ -56,75 +69,218 @@ class GoLock:
         return await self.wait()
 
 
-@holds
-@pytest.mark.parametrize("marker", ["f" * 28, LIKE_A_UUID])
-async def test_a_try_that_failed_leaves_with_our_holder(fake, zk, other, hold, marker, caplog):
-    await zk.ensure_path("/x")
-    async with getattr(zk, hold)("/x"):
-        assert not await GoLock(other, marker).lock()
-    assert fake.tree.names("/x") == []
-    assert 'use the layout "zk"' in caplog.text
+@pytest.fixture
+def released(monkeypatch):
+    """Let the layout "zk" give the names that it gives in the releases."""
+    monkeypatch.setitem(LOCKS, "zk", attrs.evolve(LOCKS["zk"], sign=""))
+
+
+# Never both inside.
+
+
+async def stall():
+    await trio.sleep(random.choice([0, 0.01, 1, 3, 3]) * random.random())
+
+
+@attrs.frozen
+class GoRace:
+    """A few contenders on one path, each of which stalls at each step."""
+
+    path: str
+    got_in: Counter
+    inside: list = attrs.field(factory=list)
+
+    async def work(self, who):
+        self.got_in["second" if self.inside else who] += 1
+        self.inside.append(who)
+        try:
+            await stall()
+        finally:
+            self.inside.remove(who)
+
+    async def go(self, zk):
+        await stall()
+        one = GoLock(zk, random.choice([SURELY_GO, LIKE_A_UUID]), self.path, stall)
+        if await one.lock():
+            await self.work("go")
+            with suppress(NoNode):
+                await zk.delete(one.path)
+
+    async def ours(self, zk, layout):
+        for _ in range(3):
+            await stall()
+            with trio.move_on_after(random.choice([0.02, 1, 5, 5])):
+                async with zk.lock(self.path, layout=layout):
+                    await self.work(layout)
+
+
+async def race(seed):
+    """Run 60 races. Return who got in how often, and as "second" those who were not alone."""
+    got_in = Counter()
+    async with (
+        testing.ensemble(seed=seed, latency=0.005) as servers,
+        servers.connect(1) as first,
+        servers.connect(2) as second,
+        servers.connect(3) as old,
+        servers.connect(3) as theirs,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.cancel_scope.relative_deadline = 12
+        for number in range(60):
+            one = GoRace(await first.create(f"/{number}"), got_in)
+            others = [(second, "coord"), (old, "zk")]
+            for zk, layout in [(first, "coord"), *random.sample(others, max(0, number % 4 - 1))]:
+                nursery.start_soon(one.ours, zk, layout)
+            for _ in range(1 + number % 3):
+                nursery.start_soon(one.go, theirs)
+    return got_in
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_one_is_inside_however_go_stalls(autojump_clock, released, seed):
+    got_in = await race(seed)
+    assert got_in["second"] == 0
+    assert min(got_in[who] for who in ("go", "coord", "zk")) > 5
+
+
+async def test_those_races_catch_a_pause_in_place_of_the_guard(autojump_clock, monkeypatch):
+    async def sweep(self, calls, _names, queue):
+        gone = [each.name for each in queue[1:] if may_be_go(each.name)]
+        if self.path.endswith(queue[0].name):
+            await trio.sleep(0.5)
+            await self._commit(calls, *(multi.delete(self._path(name)) for name in gone))
+            return gone
+        return []
+
+    monkeypatch.setattr(Sweeping, "_sweep", sweep)
+    assert (await race(0))["second"] > 0
+
+
+async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, zk, other):
+    holder = GoLock(other)
+    assert await holder.lock()
+    waiter = await GoLock(other).join()
+    assert await is_waited_for(zk.lock("/x"))
+    assert waiter.path not in fake.tree
+    fake.tree.pass_time(3600)
+    assert await is_waited_for(zk.lock("/x"))
+    await other.delete(holder.path)
+    for _ in range(2):
+        assert not await is_taken(zk.lock("/x", wait=False))
+    assert not await waiter.wait()
+
+
+async def test_the_guard_goes_ten_minutes_after_the_last_stray(fake, zk, other):
+    async with zk.lock("/x"):
+        assert not await GoLock(other).lock()
+    for seconds, tries, names in ((500, 1, [GUARD]), (500, 0, [GUARD]), (110, 0, [])):
+        fake.tree.pass_time(seconds)
+        for _ in range(tries):
+            assert not await GoLock(other).lock()
+        assert not await is_taken(zk.lock("/x", wait=False))
+        assert fake.tree.names("/x") == names
     assert await GoLock(other).lock()
 
 
-@holds
-async def test_a_holder_of_go_is_waited_for_and_those_that_fail_behind_it_are_not(
-    zk, other, nursery, hold
+@pytest.mark.parametrize("is_guarded", [False, True])
+async def test_a_released_client_of_the_layout_zk_that_holds_is_waited_for(
+    fake, zk, other, released, is_guarded
 ):
+    async with fake.connect() as old:
+        if is_guarded:
+            async with zk.lock("/x"):
+                assert not await GoLock(other).lock()
+        async with old.lock("/x", layout="zk"):
+            await GoLock(other).join()
+            assert await is_waited_for(zk.lock("/x"), 60)
+        assert not await is_taken(zk.lock("/x", wait=False))
+
+
+# Nobody is held up.
+
+
+@holds
+@markers
+async def test_a_try_that_failed_leaves_with_our_holder(fake, zk, other, hold, marker, caplog):
+    async with getattr(zk, hold)("/x"):
+        late = await GoLock(other, marker).join()
+    assert fake.tree.names("/x") == [GUARD]
+    assert 'use the layout "zk"' in caplog.text
+    assert not await late.wait()
+
+
+@holds
+async def test_a_holder_of_go_is_waited_for_and_those_behind_it_are_not(zk, other, nursery, hold):
     first = GoLock(other)
     assert await first.lock()
-    for marker in ("f" * 28, LIKE_A_UUID, "f" * 28):
+    for marker in (SURELY_GO, LIKE_A_UUID, SURELY_GO):
         nursery.start_soon((await GoLock(other, marker).join()).wait)
     assert await is_taken(getattr(zk, hold)("/x", wait=False))
-    assert await is_waited_for(getattr(zk, hold)("/x"), 60)
     began = trio.current_time()
 
     async def unlock():
         await trio.sleep(30)
+        assert not await GoLock(other).lock()
         await other.delete(first.path)
 
     nursery.start_soon(unlock)
     async with getattr(zk, hold)("/x"):
-        assert 30 <= trio.current_time() - began < 32
+        assert trio.current_time() - began == 30
 
 
-async def test_a_program_that_tries_again_and_again_holds_nobody_up(fake, zk, other, nursery):
-    async def insist():
-        while not await GoLock(other).lock():  # noqa: ASYNC110  (so the program does)
-            await trio.sleep(0.03)
-        raise AssertionError("it cannot pass its own znodes")
-
-    async with trio.open_nursery() as go:
-        async with zk.lock("/x"):
-            go.start_soon(insist)
-            await trio.sleep(10)
-            assert len(fake.tree.names("/x")) < 120, "of 333 tries, those of the last 3 s"
-        await trio.sleep(5)
-        go.cancel_scope.cancel()
+@markers
+async def test_tries_at_the_head_of_the_queue_are_known_by_the_guard(
+    fake, zk, other, marker, monkeypatch
+):
+    monkeypatch.setattr(strays, "AT_ONCE", 2)
+    async with zk.lock("/x"):
+        assert not await GoLock(other).lock()
+    for _ in range(5):
+        assert not await GoLock(other, marker).lock()
     assert not await is_taken(zk.lock("/x", wait=False))
-    assert not await is_taken(zk.lock("/x", layout="zk", wait=False))
+    assert fake.tree.names("/x") == [GUARD]
 
 
-async def test_a_holder_does_not_keep_them_for_its_end_as_it_may_be_killed(fake, zk, other):
+@pytest.mark.parametrize("has_had_an_heir", [False, True])
+async def test_a_holder_that_is_killed_soon_after_has_deleted_it(fake, zk, other, has_had_an_heir):
+    with suppress(Exception):  # it has lost the lock
+        async with fake.connect() as killed, killed.lock("/x"):
+            if has_had_an_heir:
+                assert await is_waited_for(zk.lock("/x"), 5)
+            await trio.sleep(1)
+            await GoLock(other).lock()
+            await until_quiet()
+            fake.expire(killed.session.id)
+    assert fake.tree.names("/x") == [GUARD]
+
+
+async def test_a_holder_whose_heir_has_given_up_looks_itself(fake, zk, other):
     async with zk.lock("/x"):
-        await trio.sleep(60)
-        stray = GoLock(other)
-        assert not await stray.lock()
+        assert await is_waited_for(other.lock("/x"), 0.5)
+        assert not await GoLock(other).lock()
+    assert fake.tree.names("/x") == [GUARD]
+
+
+@pytest.mark.parametrize("mishap", ["drop_reply", "drop_request"])
+async def test_a_lost_connection_does_not_end_the_sweeping(fake, zk, other, mishap):
+    async with zk.lock("/x"):
+        getattr(fake, mishap)(OpCode.MULTI)
+        fake.tree.put(f"/x/_c_{'f' * 32}-lock-0000000009", b"", owner=1)
         await trio.sleep(3)
-        with pytest.raises(NoNode):
-            await other.get(stray.path)
+        assert len(fake.tree.names("/x")) == 4
+        assert GUARD in fake.tree.names("/x")
 
 
-async def test_a_go_program_that_looks_late_does_not_go_in_unseen(zk, other, nursery):
-    async def look_late(go):
-        await trio.sleep(0.4)
-        assert not await go.wait()
-
+async def test_without_permission_to_delete_it_is_waited_for(fake, zk, other, caplog):
     async with zk.lock("/x"):
-        nursery.start_soon(look_late, await GoLock(other).join())
+        fake.refuse_next(OpCode.MULTI, NoAuth.code)
+        assert not await GoLock(other).lock()
+        await until_quiet()
+        assert "NoAuth" in caplog.text
+        assert GUARD not in fake.tree.names("/x")
 
 
-async def test_the_layout_zk_keeps_its_place_among_ours(fake, zk, other, nursery):
+async def test_the_layout_zk_keeps_its_place_among_ours(fake, zk):
     order = []
 
     async def contend(layout):
@@ -139,25 +295,35 @@ async def test_the_layout_zk_keeps_its_place_among_ours(fake, zk, other, nursery
             await until_quiet()
         await trio.sleep(10)
     assert order == layouts
+    assert fake.tree.names("/x") == []
 
 
-async def test_a_released_client_of_the_layout_zk_is_not_taken_for_one_that_failed(zk, other):
-    first, second = GoLock(other), GoLock(other, LIKE_A_UUID)
-    await first.join()
-    await second.join()
-    async with trio.open_nursery() as nursery:
+# What it costs where no Go is about.
 
-        async def hand_over():
-            await trio.sleep(1)
-            await other.delete(first.path)
 
-        nursery.start_soon(hand_over)
-        assert await is_waited_for(zk.lock("/x"), 60)
-    assert await other.exists(second.path)
+@pytest.mark.parametrize(("hold", "more"), [("lock", 0), ("read_lock", 29)])
+async def test_a_long_queue_is_listed_once_for_each_that_moves_up(fake, zk, hold, more):
+    """The last reader also looks whenever another one leaves."""
+
+    async def contend(seconds):
+        async with fake.connect() as own, getattr(own, hold)("/x"):
+            await trio.sleep(seconds)
+
+    async with trio.open_nursery() as nursery, zk.lock("/x"):
+        for number in range(30):
+            nursery.start_soon(contend, 0.5 + number / 4)
+            await trio.sleep(0.2)
+        before = fake.requests[OpCode.GET_CHILDREN2]
+    assert fake.requests[OpCode.GET_CHILDREN2] - before == 30 + more
 
 
 @pytest.mark.parametrize("table", [LOCKS, SHARED, ELECTIONS])
 def test_curator_sorts_the_names_that_it_does_not_know_behind_every_number(table):
     layout = table["coord"]
-    names = [name for _ in range(100) for name in layout.names("write", layout.marker(), 1)]
-    assert min(names) > "2147483647"
+    assert min(GUARD, *layout.names("write", layout.marker(), 1)) > "2147483647"
+
+
+def test_nobody_takes_the_guard_for_a_contender():
+    assert not any(layout.parse(GUARD) for layout in SEEN.values())
+    assert contender(GUARD) is None
+    assert GUARD.rpartition("-")[2].rpartition("__")[2] == GUARD, "Go's error shows all of it"

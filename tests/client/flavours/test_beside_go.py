@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from coord.client.recipes.strays import GUARD
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.waiting import until_contended
+from tests.ensemble.commands import run_coord
 
 GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
 """Where the library is; Debian's is from 2018, and a later one may be put under the same name."""
@@ -35,10 +37,13 @@ def go(program, hosts):
 
 
 @pytest.mark.parametrize("hold", ["lock", "read_lock", "lead"])
-def test_it_is_kept_out_of_our_own_layout_and_holds_nobody_up(zk, go, hold):
+def test_it_is_kept_out_of_our_own_layout_and_holds_nobody_up(hosts, zk, go, hold):
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
     assert not is_taken(zk.lock("/x", wait=False))
+    assert GUARD in go("lock")
+    assert run_coord("lock", "--hosts", hosts, "--no-wait", "/x", "--", "true").returncode == 0
+    zk.delete("/x", recursive=True)
     assert go("lock") == DONE
     assert is_taken(getattr(zk, hold)("/x", wait=False))
     with ThreadPoolExecutor() as threads:
