@@ -97,6 +97,7 @@ class Guardian:
 
 def main() -> None:
     """Watch over one group until it has ended or had to be ended."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # logrotate's, to every process of a service
     guardian = Guardian(float(sys.argv[1]))
     rest = b""
     while not guardian.is_over:

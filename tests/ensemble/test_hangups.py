@@ -35,9 +35,9 @@ def service(folder, *arguments, **environment):
         process.kill()
 
 
-def takes_sighup(pid):
-    caught = Path(f"/proc/{pid}/status").read_text().partition("SigCgt:")[2].split()[0]
-    return int(caught, 16) & 1 << (signal.SIGHUP - 1)
+def has_sighup_in(mask, pid):
+    signals = Path(f"/proc/{pid}/status").read_text().partition(f"{mask}:")[2].split()[0]
+    return int(signals, 16) & 1 << (signal.SIGHUP - 1)
 
 
 def rotate(pid, log, *others):
@@ -90,7 +90,7 @@ def test_a_replica_reads_certificates_anew_that_look_unchanged(tmp_path):
 def test_a_replica_outlives_signals_throughout_its_start(tmp_path):
     ensemble = CoordEnsemble(tmp_path, 1)
     with service(tmp_path, "serve", ensemble.command(1)[-1]) as process:
-        wait_for(lambda: takes_sighup(process.pid), "a handler")
+        wait_for(lambda: has_sighup_in("SigCgt", process.pid), "a handler")
         assert not (tmp_path / "1" / "data").exists(), "it is still at its imports"
 
         def serves():
@@ -192,3 +192,20 @@ def test_the_command_of_a_lock_inherits_nohup(tmp_path):
     with CoordEnsemble(tmp_path, 1) as ensemble:
         lock = (sys.executable, "-m", "coord", "lock", "--hosts", ensemble.hosts, "/l", "--")
         assert run("nohup", *lock, "sh", "-c", "kill -HUP $$; echo lives").stdout == "lives\n"
+
+
+def test_a_lock_is_kept_when_every_process_of_its_service_gets_the_signal(tmp_path):
+    holder = 'trap "" HUP; echo holds; until [ -e over ]; do sleep 0.1; done; echo done'
+    with (
+        CoordEnsemble(tmp_path, 1) as ensemble,
+        service(tmp_path, "lock", "--hosts", ensemble.hosts, "/l", "--", "sh", "-c", holder) as it,
+    ):
+        wait_for(lambda: "holds" in it.output, "the lock")
+        children = Path(f"/proc/{it.pid}/task/{it.pid}/children").read_text().split()
+        assert len(children) == 2, "the command and its guardian"
+        wait_for(lambda: all(has_sighup_in("SigIgn", pid) for pid in children), "both ignore it")
+        for pid in (it.pid, *children):
+            os.kill(int(pid), signal.SIGHUP)
+        (tmp_path / "over").touch()
+        wait_for(lambda: not it.running, "its end")
+        assert (it.status, it.output.split()[-2:]) == (0, ["holds", "done"])
