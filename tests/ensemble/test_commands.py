@@ -6,7 +6,7 @@ import signal
 import socket
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 from kazoo.exceptions import KazooException
 
@@ -50,7 +50,8 @@ def test_dev_serves_its_console_ends_at_any_signal_and_keeps_its_tree_with_data(
         with kazoo(hosts) as zk:
             zk.create("/kept")
         port = int(hosts.partition(":")[2]) + CONSOLE_OFFSET
-        with urlopen(f"http://127.0.0.1:{port}/console", timeout=PATIENCE_S) as response:
+        direct = build_opener(ProxyHandler({}))  # whatever http_proxy says
+        with direct.open(f"http://127.0.0.1:{port}/console", timeout=PATIENCE_S) as response:
             assert b'<script type="module" src="/console/console.js">' in response.read()
         process.send_signal(signal.SIGSTOP)  # so that all of them wait when it goes on
         for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
