@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -26,7 +25,7 @@ from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperE
 from coord.client.config import is_service
 from coord.client.parallel import for_each
 from coord.client.servers import await_names
-from coord.migration.bypass import Census, take_census
+from coord.migration.bypass import Bypassers
 from coord.migration.copy import Copy
 from coord.migration.hashing import hash_alike, probed_algorithms
 from coord.migration.relay import ClientRelay, RemoteRelay
@@ -217,42 +216,38 @@ class Migration:
                 self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
                 _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
                 switch = Switch(source, target, copy, door, _say)
+                bypassers = Bypassers(self._source.hosts.addresses, source, door, _say)
                 while not self.is_over:
-                    await self._follow_until_asked(copy)
+                    await self._follow_until_asked(copy, bypassers)
                     if probed is None:  # new ACLs may have come
                         await _hash_alike(target, probed, copy)
-                    await self._switch(switch, partial(self._bypassers, source, door))
-                await switch.watch_late_writes()
+                    await self._switch(switch, bypassers)
+                await switch.watch_late_writes(bypassers.tell)
 
-    async def _follow_until_asked(self, copy: Copy) -> None:
+    async def _follow_until_asked(self, copy: Copy, bypassers: Bypassers) -> None:
         async def wait() -> None:
             await self._asked.wait()
             self._asked = trio.Event()
             raise SwitchAsked
 
         with suppress(SwitchAsked):
-            await for_each(lambda task: task(), (copy.follow, wait))
+            await for_each(lambda task: task(), (copy.follow, wait, bypassers.keep_telling))
 
-    async def _switch(self, switch: Switch, bypassers: Callable[[], Awaitable[Census]]) -> None:
+    async def _switch(self, switch: Switch, bypassers: Bypassers) -> None:
         try:
             took_s = await switch.carry_out()
+        except Bypassed as reason:
+            await bypassers.tell(f"not switched: {reason}", reason.owner)
+            return
         except NotYet as reason:
-            lines = [f"not switched: {reason}"]
-            if isinstance(reason, Bypassed):
-                lines += (await bypassers()).described(reason.owner)
-            _say("; ".join(lines))
+            _say(f"not switched: {reason}")
             return
         self.is_over = True
         moved = len(self._relay.moved)
         _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
-        if (left := await bypassers()).connections:  # they read, or write too seldom to be noticed
+        if (left := await bypassers.census()).connections:  # they read, or write seldom
             _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
-
-    async def _bypassers(self, source: Client, door: RemoteRelay) -> Census:
-        """Return the clients of the old ensemble that do not come through here."""
-        census = await take_census(self._source.hosts.addresses)
-        return census.without({source.session.id, *await door.own_sessions()})
 
 
 async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> None:

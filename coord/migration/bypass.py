@@ -1,7 +1,7 @@
 """Who is connected to the old ensemble past the relay, as its servers answer the word `cons`."""
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -9,11 +9,13 @@ import attrs
 import trio
 
 from coord import names
+from coord.client import Client
 from coord.client.parallel import for_each
 from coord.client.servers import open_any
-from coord.migration.relay import Place
+from coord.migration.relay import Place, RemoteRelay
 
 ANSWERED_S: Final = 3.0
+ASKED_EVERY_S: Final = 10.0
 NAMED_MAX: Final = 10
 _CONNECTION: Final = re.compile(
     r"^ \S*/([\w.:%\[\]-]+)\[\d+\]\(.*\bsid=0x([0-9a-f]+),lop=(\w+)", re.MULTILINE
@@ -60,6 +62,39 @@ class Census:
                 " cons to 4lw.commands.whitelist there"
             )
         return lines
+
+
+class Bypassers:
+    """Names the clients of the old ensemble that do not come through the relay."""
+
+    def __init__(
+        self, servers: Sequence[Place], own: Client, door: RemoteRelay, say: Callable[[str], None]
+    ) -> None:
+        """`own`: the client with which this command reads the old ensemble."""
+        self._servers = servers
+        self._own = own
+        self._door = door
+        self._say = say
+
+    async def census(self) -> Census:
+        """Ask the old servers who they are."""
+        found = await take_census(self._servers)
+        return found.without({self._own.session.id, *await self._door.own_sessions()})
+
+    async def tell(self, sentence: str, owner: int = 0) -> None:
+        """Say what one of them has done, and who they are."""
+        self._say("; ".join([sentence, *(await self.census()).described(owner)]))
+
+    async def keep_telling(self) -> None:
+        """Say who has yet to come, after each change: a seldom writer stops no switch."""
+        told = None
+        while True:
+            found = await self.census()
+            now = {each.session for each in found.connections}, found.silent
+            if now != told:
+                self._say("; ".join(found.described()) or "no client is left past this address")
+            told = now
+            await trio.sleep(ASKED_EVERY_S)
 
 
 def _listed(connections: Sequence[OldConnection]) -> str:

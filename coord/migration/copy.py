@@ -7,7 +7,7 @@ Stat says that it is another one; no watch tells of that, so `look` is for those
 Ephemeral znodes are left out as long as their sessions are the source's: `adopt` brings them.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -119,16 +119,24 @@ class Copy:
             await self._feed.advance(self._feed.mirror.published)
             await self.carry_over()
 
-    async def written_after(self, zxid: int) -> set[str]:
-        """Wait until the source changes; return what was made or set there after this operation.
+    async def late_changes(self) -> AsyncGenerator[set[str], None]:
+        """Yield the znodes that clients change at the source from now on; carry nothing over.
 
-        Nothing is carried over. Deletions are left out: the source makes those by itself, when
-        sessions that have moved expire.
+        The source deletes ephemeral znodes by itself, and then containers, which no Stat tells from
+        other parents. So a deletion counts only for a persistent znode that has never had a child.
         """
-        await self._feed.advance(self._feed.mirror.published)
-        there = {path for path in self._changed if path in self.znodes}
-        self._changed.clear()
-        return {path for path in there if self.znodes[path].stat.mzxid > zxid}
+        zxid, stats = self.zxid, ((path, znode.stat) for path, znode in self.znodes.items())
+        leaves = {path for path, stat in stats if not (stat.ephemeral_owner or stat.cversion)}
+        while True:
+            changed = {path: self.znodes.get(path) for path in self._changed}
+            self._changed.clear()
+            seen = self._feed.mirror.published
+            yield {
+                path
+                for path, znode in changed.items()
+                if (path in leaves if znode is None else znode.stat.mzxid > zxid)
+            }
+            await self._feed.advance(seen)
 
     async def look(self) -> None:
         """Look at every znode, and carry over what is new; clients may go on meanwhile.

@@ -15,13 +15,13 @@ this order:
 So each znode, a lock's among them, has one owner at any moment, and keeps it.
 """
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing, suppress
 from typing import Final
 
 import trio
 
-from coord.client import Client, NodeExists, NoNode, ZooKeeperError
+from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
 from coord.client.parallel import for_each
 from coord.migration.copy import Copy
 from coord.migration.relay import NobodyAnswers, RemoteRelay
@@ -32,9 +32,10 @@ QUIET_S: Final = 0.2
 LOOKS: Final = 5
 """So often it is looked whether that is so: sessions that were closing may still end."""
 PATHS_NAMED: Final = 5
-LATE_PATHS_MAX: Final = 20
-WATCHED_S: Final = 60.0
-"""For so long the old ensemble is watched after the switch."""
+LATE_PAUSE_S: Final = 2.0
+"""Between two lines about writes after the switch."""
+STOPPED_S: Final = 30
+"""An old ensemble that is away for so long after the switch is not watched any more."""
 SHUT_S_MAX: Final = 30.0
 """For so long nobody waits, nor for half the session timeout of anyone who holds something."""
 
@@ -101,20 +102,33 @@ class Switch:
         await door.open(to_target=True, zxid=copy.target_zxid)
         return trio.current_time() - began
 
-    async def watch_late_writes(self) -> None:
-        """After the switch, name what is still written to the old ensemble, each znode once.
+    async def watch_late_writes(self, tell: Callable[[str], Awaitable[None]]) -> None:
+        """After the switch, name each znode that is still written to the old ensemble, once.
 
-        A client that writes seldom passes the test for quiet.
+        A client that writes seldom passes the test for quiet. Returns when that ensemble is gone.
         """
-        zxid, told = self._copy.zxid, set[str]()
-        with suppress(ZooKeeperError), trio.move_on_after(WATCHED_S):
-            while len(told) < LATE_PATHS_MAX:
-                if late := await self._copy.written_after(zxid) - told:
-                    told |= late
-                    self._say(
-                        f"somebody still writes to the old ensemble: {_written(late)} after the"
-                        " switch, and the new ensemble lacks that"
-                    )
+
+        async def watch() -> None:
+            told: set[str] = set()
+            async with aclosing(self._copy.late_changes()) as changes:
+                async for paths in changes:
+                    if late := paths - told:
+                        told |= late
+                        await tell(
+                            f"somebody still writes to the old ensemble: {_written(late)} after the"
+                            " switch, and the new ensemble lacks that"
+                        )
+                        await trio.sleep(LATE_PAUSE_S)
+
+        with suppress(ZooKeeperError, WaitOver):
+            await for_each(lambda task: task(), (watch, self._wait_until_stopped))
+
+    async def _wait_until_stopped(self) -> None:
+        away_s = 0
+        while away_s < STOPPED_S:
+            await trio.sleep(1)
+            away_s = 0 if self._source.state is State.CONNECTED else away_s + 1
+        raise WaitOver
 
     async def _take_over_in_time(self) -> None:
         with suppress(WaitOver):

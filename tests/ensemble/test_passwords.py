@@ -20,6 +20,7 @@ from tests.ensemble.servers import JVM_QUICK, CoordEnsemble, ZooKeeperEnsemble, 
 PROVIDER = "-Dzookeeper.DigestAuthenticationProvider"
 SHA3 = (
     *JVM_QUICK,
+    "-Dzookeeper.enforceQuota=true",
     f"{PROVIDER}.digestAlg=SHA3-256",
     f"{PROVIDER}.superDigest={digest_id(SUPER.encode(), 'SHA3-256')}",
 )
@@ -137,6 +138,8 @@ def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_p
         ask("znodes are there")
         own_port = bob._connection._socket.getsockname()[1]
         him = f"past this address: 127.0.0.1:{own_port} (session 0x{bob.client_id[0]:x})\n"
+        assert ask("past this address").endswith(him)
+        bob.create("/parent/child", makepath=True)
         with kazoo(f"127.0.0.1:{port}"), writing(bob, "/bob"):
             refusal = ask("switched", signal.SIGUSR1)
             assert refusal.endswith(f"it changed /bob; writing {him}")
@@ -144,9 +147,30 @@ def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_p
         assert ask("still work with ZooKeeper").endswith(him)
         bob.create("/late")
         assert "it changed /late after the switch" in ask("still writes")
+        bob.delete("/parent", recursive=True)  # the parent might have been a container
+        late = ask("still writes")
+        assert "it changed /parent/child after the switch" in late
+        assert late.endswith(him)
         only_bob_reads(new, "/bob")
         assert algorithm_of(new) == "SHA3-256"
         assert sorted(bob.get_children("/zookeeper")) == ["config", "quota"]
+
+
+def test_a_migration_that_may_not_probe_goes_by_the_length_of_hashes(old, tmp_path, monkeypatch):
+    monkeypatch.setitem(ENVIRONMENT, "COORD_AUTH", f"digest:{SUPER}")
+    full = "/zookeeper/quota/zookeeper"  # a hard quota refuses the super user, too
+    with GuardedEnsemble(tmp_path, 1) as new, logged_in(old, SUPER) as zk:
+        zk.create(f"{full}/zookeeper_limits", b"countHardLimit=1", makepath=True)
+        zk.create(f"{full}/zookeeper_stats", b"count=9,bytes=0")
+        try:
+            with migrating(old.hosts, new.hosts, reserve_ports(1)[0]) as ask:
+                assert "for the old one's ACLs hold such hashes" in ask("now hashes passwords")
+                ask("znodes are there")
+                assert "switched in" in ask("switched", signal.SIGUSR1)
+        finally:
+            zk.delete(full, recursive=True)
+        only_bob_reads(new, "/bob")
+        assert algorithm_of(new) == "SHA-1,SHA3-256,SHA-256,SHA-512/256"
 
 
 def test_a_forgotten_super_password_is_replaced_by_way_of_one_replica(tmp_path):
