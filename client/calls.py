@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
 
-import attrs
 import trio
 
 from coord.client.connection import Decode, Pending
@@ -17,6 +16,7 @@ from coord.client.session import Session
 from coord.client.session_loop import SessionLoop
 from coord.client.watch_registry import EventListener, WatchRegistry
 from coord.client.znodes import Stat, Znode
+from coord.frozen import frozen
 from coord.wire.errors import (
     NoAuth,
     NodeExists,
@@ -57,7 +57,7 @@ def acls_of(acl: Sequence[Acl] | None) -> tuple[Acl, ...]:
     return OPEN_ACL if acl is None else tuple(acl)
 
 
-@attrs.frozen
+@frozen
 class Calls:
     """The requests of one client, below its chroot and its retries."""
 

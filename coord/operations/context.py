@@ -4,9 +4,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from typing import Final
 
-import attrs
 from mypy_extensions import mypyc_attr
 
+from coord.frozen import define
 from coord.operations.layout import Fields
 from coord.operations.slices import Budget, Slices
 from coord.state.genesis import Settings
@@ -64,7 +64,7 @@ class Login(ABC):
         raise NotImplementedError
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Caller:
     """The connection that asks something; its owner changes the fields as the client does."""
 
@@ -98,7 +98,7 @@ class Backups(ABC):
         raise NotImplementedError
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class ReadView:
     """What a read sees: one replica between two operations."""
 

@@ -16,9 +16,8 @@ import hmac
 from enum import IntEnum
 from typing import Any
 
-import attrs
-
 from coord import jute
+from coord.frozen import frozen
 from coord.jute import Bytes, Int, Long
 from coord.operations.context import Context
 from coord.operations.layout import Fields
@@ -40,7 +39,7 @@ class Internal(IntEnum):
     COUNTED = -105
 
 
-@attrs.frozen
+@frozen
 class AttachRequest:
     """Begin a session, or take one over: the client's greeting, checked and negotiated."""
 
@@ -52,7 +51,7 @@ class AttachRequest:
     """The session timeout, as negotiated."""
 
 
-@attrs.frozen
+@frozen
 class Attached:
     """Answers ATTACH: what the ConnectResponse says, and what the session's writes must name."""
 
@@ -66,7 +65,7 @@ class Attached:
     """What resumes the session: 16 bytes."""
 
 
-@attrs.frozen
+@frozen
 class ExpireRequest:
     """End a session that was silent; of no effect when it was attached again meanwhile."""
 
@@ -76,7 +75,7 @@ class ExpireRequest:
     """The attachment that was silent."""
 
 
-@attrs.frozen
+@frozen
 class ReapRequest:
     """Delete a container or TTL node that outlived its use; of no effect when it changed."""
 
@@ -88,7 +87,7 @@ class ReapRequest:
     """The last change of its children that was seen."""
 
 
-@attrs.frozen
+@frozen
 class UpgradeRequest:
     """Make a session of one replica alone one of the ensemble."""
 
@@ -98,7 +97,7 @@ class UpgradeRequest:
     """The session timeout."""
 
 
-@attrs.frozen
+@frozen
 class SweepRequest:
     """Delete more ephemeral nodes of a session that has ended; of no effect when none is left."""
 
@@ -106,7 +105,7 @@ class SweepRequest:
     """The session."""
 
 
-@attrs.frozen
+@frozen
 class CountedRequest:
     """Add to a quota what was there before it; of no effect when it has begun anew meanwhile."""
 

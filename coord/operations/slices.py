@@ -13,8 +13,7 @@ from collections.abc import Generator
 from contextlib import closing
 from typing import Any, Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.state.record import data_length_of
 from coord.state.store import Store
 from coord.wire.errors import MarshallingError
@@ -38,7 +37,7 @@ their limit (jute.maxbuffer), which no server knows: ZooKeeper sends what it has
 """
 
 
-@attrs.frozen
+@frozen
 class Budget:
     """How many znodes one entry may touch beside those that it names, since format level 8.
 

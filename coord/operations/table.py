@@ -7,8 +7,7 @@ To add an operation: its request and reply in `coord.wire.requests`, a line in
 from enum import Enum
 from typing import Any, Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.operations import (
     acls,
     ensemble,
@@ -37,7 +36,7 @@ NOTHING: Final = Permission(0)
 """The permission that an operation needs which checks none, or not that of one node."""
 
 
-@attrs.frozen
+@frozen
 class Write:
     """A request that is replicated, then applied by every replica in the same order."""
 
@@ -53,7 +52,7 @@ class Write:
     """Whether it may need more of the disk: then it is refused while that is nearly full."""
 
 
-@attrs.frozen
+@frozen
 class Read:
     """A request that the client's own replica answers."""
 
@@ -65,7 +64,7 @@ class Read:
     """Answers it, or raises what is wrong with it."""
 
 
-@attrs.frozen
+@frozen
 class Refused:
     """What has an op code and yet is nothing that a client may ask for."""
 

@@ -3,10 +3,9 @@
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
-import attrs
-
 from coord.consensus.log import HardState, LogPosition, LogReader
 from coord.consensus.settings import NodeSettings
+from coord.frozen import frozen
 from coord.operations.context import Backups, Login
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.replica.audit import Audit
@@ -19,7 +18,7 @@ Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
 """What has come since the last round, as calls of the replica's verbs and their arguments."""
 
 
-@attrs.frozen(kw_only=True)
+@frozen(kw_only=True)
 class ReplicaSettings:
     """What a replica goes by: its file."""
 
@@ -64,7 +63,7 @@ class ReplicaSettings:
     client that has had one."""
 
 
-@attrs.frozen(kw_only=True)
+@frozen(kw_only=True)
 class RecoveredState:
     """What a replica finds on its disk."""
 

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
-import attrs
-
+from coord.frozen import frozen
 from coord.state import rows
 from coord.state.record import CHECKSUM
 from coord.state.store import Listing, Table
@@ -28,7 +27,7 @@ _VALUE: Final = Struct(">Ii")
 """attachment, timeout_ms"""
 
 
-@attrs.frozen
+@frozen
 class SessionRecord:
     """What is known of a session that lives."""
 

@@ -21,10 +21,10 @@ from itertools import islice
 from struct import Struct
 from typing import Final
 
-import attrs
 import lmdb
 
 from coord.consensus.log import ORIGIN, LogPosition
+from coord.frozen import frozen
 from coord.state.store import Table
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.environment import Database, Environment, Transaction
@@ -102,7 +102,7 @@ def name_in(value: bytes) -> bytes:
     return value[_LENGTH.size : _LENGTH.size + _LENGTH.unpack_from(value)[0]]
 
 
-@attrs.frozen
+@frozen
 class Checkpoint:
     """The place in the log up to which a tree is flushed."""
 

@@ -16,6 +16,7 @@ from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, whole
 from coord.cli.shell.walks import all_paths
 from coord.client import Client, NodeExists, NoNode, NotEmpty
+from coord.frozen import frozen
 
 ROOT: Final = "/zookeeper/quota"
 LIMITS: Final = "zookeeper_limits"
@@ -24,7 +25,7 @@ FIELDS: Final = {"n": "count", "b": "size", "N": "count_hard", "B": "size_hard"}
 """Option -> what it limits."""
 
 
-@attrs.frozen
+@frozen
 class Quota:
     """Limits, or what is used."""
 
