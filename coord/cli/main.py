@@ -73,6 +73,7 @@ class Commands(click.Group):
         """Find the command; a service takes SIGHUP before its imports."""
         if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
             context.obj = context.with_resource(Hangups())
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # see `coord.__main__`
         return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:

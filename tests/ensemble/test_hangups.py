@@ -7,6 +7,7 @@ import signal
 import ssl
 import sys
 import time
+import tomllib
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -209,3 +210,22 @@ def test_a_lock_is_kept_when_every_process_of_its_service_gets_the_signal(tmp_pa
         (tmp_path / "over").touch()
         wait_for(lambda: not it.running, "its end")
         assert (it.status, it.output.split()[-2:]) == (0, ["holds", "done"])
+
+
+EARLY = """
+import os, signal, sys
+from {} import {} as main
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+def hang_up(event, details):
+    if event == "import" and details[0] == "click":
+        os.kill(os.getpid(), signal.SIGHUP)
+sys.addaudithook(hang_up)
+main()
+"""
+
+
+@pytest.mark.parametrize(("command", "status"), [("serve", 0), ("status", -signal.SIGHUP)])
+def test_a_signal_during_the_first_import_ends_all_but_a_service(command, status):
+    script = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]["coord"]
+    program = EARLY.format(*script.split(":"))
+    assert run(sys.executable, "-c", program, command, "--help").returncode == status
