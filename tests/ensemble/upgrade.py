@@ -5,6 +5,9 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+from coord.operations.slices import BUDGET
+from coord.server import COMMIT
+from coord.state.tree import COUNTED_DEPTH
 from tests.ensemble import frames
 from tests.ensemble.commands import coord_here
 from tests.ensemble.probe import Probe
@@ -13,8 +16,10 @@ from tests.ensemble.servers import CoordEnsemble
 from tests.ensemble.storm import BASE, Storm
 
 FIRST_RELEASE = "f347bc7"
+SECOND_RELEASE = "f6cb2d55"
 QUOTA = f"/zookeeper/quota{BASE}"
 LARGE = b"x" * (4_000_000)
+MANY = BUDGET.session + 2 * BUDGET.entry
 LONG_MS = 90_000
 """More than 20 ticks."""
 NEW_SETTINGS = {
@@ -38,6 +43,7 @@ def unpack(revision: str, folder: Path) -> Path:
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(folder, filter="data")
+    (folder / "coord" / "commit.txt").write_text(revision)  # as its build does
     return folder
 
 
@@ -73,8 +79,12 @@ def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
     return port != election_port
 
 
+def _is_upgraded(ensemble: CoordEnsemble, replica: int) -> bool:
+    return "the rules of a newer release, which are in force" in ensemble.processes[replica].output
+
+
 def _limit(ensemble: CoordEnsemble) -> None:
-    """Set a quota, which an old ensemble does not count."""
+    """Set a quota, which an ensemble of the first release does not count."""
     with Probe(ensemble.address(1)) as probe:
         for path in (QUOTA, f"{QUOTA}/zookeeper_limits", f"{QUOTA}/zookeeper_stats"):
             probe.create(path, b"count=0,bytes=0")
@@ -83,7 +93,7 @@ def _limit(ensemble: CoordEnsemble) -> None:
 def _counts_all(ensemble: CoordEnsemble, replica: int) -> bool:
     """Whether the quota tells how many znodes there are, those from before included."""
     with Probe(ensemble.address(replica)) as probe:
-        below = probe.call(frames.GET_ALL_CHILDREN_NUMBER, frames.text(BASE)).reader().int32()
+        below = _descendants(probe, BASE)
         used = probe.get(f"{QUOTA}/zookeeper_stats")[0] or b""
     return used.startswith(b"count=%d," % (below + 1))
 
@@ -102,17 +112,37 @@ def _obeys(ensemble: CoordEnsemble, replica: int) -> bool:
     return alone and owner == probe.session.id and probe.session.timeout_ms == LONG_MS
 
 
+def _end_a_large_session(ensemble: CoordEnsemble, replica: int) -> None:
+    """Do what newer rules do otherwise: many ephemeral znodes, far down, go with their session."""
+    chain = [f"/deep-{replica}" + "/a" * depth for depth in range(COUNTED_DEPTH + 3)]
+    creates = [frames.create_body(f"{chain[-1]}/{n}", b"", frames.EPHEMERAL) for n in range(MANY)]
+    with Probe(ensemble.address(replica)) as other:
+        for path in chain:
+            other.try_create(path)
+        with Probe(ensemble.address(replica)) as owner:
+            owner.call(frames.MULTI, frames.multi_body((frames.CREATE, each) for each in creates))
+            assert _descendants(other, chain[-3]) == 2 + MANY
+        assert _descendants(other, chain[0]) == len(chain) - 1
+
+
+def _descendants(probe: Probe, path: str) -> int:
+    return probe.call(frames.GET_ALL_CHILDREN_NUMBER, frames.text(path)).reader().int32()
+
+
 def upgraded(release: Path, folder: Path) -> int:
     """Upgrade all replicas while clients write and watch; how many writes were acknowledged."""
     with OldEnsemble(folder, release) as ensemble, Storm(ensemble) as storm:
         _limit(ensemble)
         # The leader last: each of the others then follows one of another release for a while.
         leader = ensemble.leader()
+        # The first release tells no commit, and neither do sources that were never built.
+        are_named = bool(COMMIT) or "coord.commit=" in ensemble.ask(leader, "envi")
         for replica in sorted(ensemble.ids, key=lambda replica: replica == leader):
+            _end_a_large_session(ensemble, replica)
             ensemble.upgrade(replica)
             storm.progress()
             said = coord_here("status", "--hosts", ensemble.hosts).stdout
-            assert ("releases differ: " in said) == (replica != leader)
+            assert ("releases differ: " in said) == (are_named and replica != leader), said
         for client in storm.clients:
             client.go_home()
         storm.verify()
@@ -124,5 +154,10 @@ def upgraded(release: Path, folder: Path) -> int:
                 lambda at=replica: ensemble.metrics(at).get("zk_coord_window", "0") != "0",
                 "a window",
             )
+        wait_for(
+            lambda: any(_is_upgraded(ensemble, each) for each in ensemble.ids),
+            "the newest format level",
+        )
+        _end_a_large_session(ensemble, leader)
         ensemble.agree()
     return storm.acknowledged
