@@ -22,7 +22,7 @@ from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError
 from coord.wire.connection import ClientConnection, Notification, Reply
 from coord.wire.errors import (
-    DISK_FULL,
+    DISK_FULL_ZXID,
     BadVersion,
     ConnectionLoss,
     InvalidAcl,
@@ -211,7 +211,7 @@ class Pending:
         reply = self.reply
         if reply.error:
             error = refusal(reply.error, self.request, own)
-            if reply.error == QuotaExceeded.code and reply.body == DISK_FULL:
+            if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
                 error.add_note(
                     "a server's disk is nearly full, so writes that take room are refused:"
                     " `coord status` says where to make room"

@@ -48,7 +48,7 @@ from coord.state.genesis import CONFIG_PATH
 from coord.state.permissions import may_read
 from coord.state.watches import WatchTable
 from coord.wire.connection import Command, ServerEvent
-from coord.wire.errors import DISK_FULL, QuotaExceeded, ZooKeeperError
+from coord.wire.errors import DISK_FULL_ZXID, QuotaExceeded, ZooKeeperError
 from coord.wire.frames import FRAME_BYTES_MAX, FrameError, encode_notification, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, Id
@@ -364,14 +364,12 @@ class Clients(Audience):
         text = f"a request of {len(frame)} bytes with code {opcode}: {reason}"
         self.refusal_log.say(connection.address, text, self.now_ms)
 
-    def _reply_error(
-        self, connection: Connection, xid: int, opcode: int, code: int, body: bytes = b""
-    ) -> None:
+    def _reply_error(self, connection: Connection, xid: int, opcode: int, code: int) -> None:
         if code == UNIMPLEMENTED and kind_of(opcode) is RequestKind.REFUSED:
             connection.write(encode_reply(xid, -1, code), 1)
             connection.finish()
             return
-        connection.write(encode_reply(xid, self.machine.zxid, code, body), 1)
+        connection.write(encode_reply(xid, self.machine.zxid, code), 1)
 
     def _is_stranger(self, connection: Connection, xid: int) -> bool:
         """Whether a client has not shown who it is as it must; then it is told, and closed."""
@@ -399,17 +397,19 @@ class Clients(Audience):
             self.machine.check(opcode, frame)
             if self.disk_reserve.is_refused and takes_room(opcode, frame):
                 self.refusal_log.count += 1
-                raise QuotaExceeded
+                request.reply = encode_reply(xid, DISK_FULL_ZXID, QuotaExceeded.code)
+                connection.add(request)
+                if len(queue) == 1:
+                    self._drain(connection)
+                return
             if connection.is_local and wants_owner(opcode, frame):
                 self.admission.local.upgrade(connection)
         except ZooKeeperError as error:
             self._tell_of_misuse(connection, opcode, frame, error)
-            # Quotas are checked later, when the write is applied.
-            body = DISK_FULL if error.code == QuotaExceeded.code else b""
             if not queue:
-                self._reply_error(connection, xid, opcode, error.code, body)
+                self._reply_error(connection, xid, opcode, error.code)
                 return
-            request.answer = error.code, body
+            request.answer = error.code, b""
             connection.add(request)
             return
         connection.add(request)

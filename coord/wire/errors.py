@@ -196,9 +196,9 @@ class QuotaExceeded(ZooKeeperError):
     code = -125
 
 
-DISK_FULL: Final = b"disk"
-"""Follows the header of a reply with QuotaExceeded when no quota is the reason. ZooKeeper's clients
-skip what follows an error."""
+DISK_FULL_ZXID: Final = 0
+"""The zxid of a reply with QuotaExceeded when no quota is the reason. Clients pass over this zxid.
+A body would not do: ClickHouse ends its session at one that follows an error."""
 
 
 class ThrottledOp(ZooKeeperError):

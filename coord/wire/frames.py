@@ -100,7 +100,7 @@ def encode_frame(body: bytes) -> bytes:
 
 
 def encode_reply(xid: int, zxid: int, error: int, body: bytes = b"") -> bytes:
-    """Return the frame of a reply; one with an error has no body, but for `DISK_FULL`."""
+    """Return the frame of a reply; one with an error has no body."""
     frame = _reply_header(xid, zxid, error, len(body))
     frame.write(body)
     return frame.getvalue()

@@ -1,5 +1,7 @@
 """When a disk counts as nearly full, and what is refused then."""
 
+from struct import pack
+
 import pytest
 
 from coord.replica.disk_reserve import MIB, RESERVE_BYTES, DiskReserve, Space
@@ -112,6 +114,18 @@ def test_what_takes_room_is_refused_and_never_proposed_and_the_rest_passes(
     assert bool(client.served.clients.origin.pending) == (code == 0)
     client.served.commit()
     assert [error for _xid, error, _body in client.replies()] == [code]
+
+
+def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):
+    """ClickHouse and aiozk read nothing behind the header of an error."""
+    first = client.create("/b")
+    deleted, last = client.send(OpCode.DELETE, DELETE), client.create("/c")
+    assert client.received_frames() == [pack(">iqi", first, 0, QUOTA_EXCEEDED)]
+    client.served.commit()
+    assert client.received_frames() == [
+        pack(">iqi", deleted, client.served.clients.machine.zxid, 0),
+        pack(">iqi", last, 0, QUOTA_EXCEEDED),
+    ]
 
 
 # ---------------------------------------------------------------------------- of an ensemble
