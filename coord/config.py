@@ -97,6 +97,8 @@ class Config:
     """Where to listen for the other replicas; None: this replica's `peer` address."""
     admin_address: Address | None = None
     """Where to answer operators over HTTP; None: nowhere."""
+    metrics_address: Address | None = attrs.field(default=None, kw_only=True)
+    """Where to answer with the metrics, and nothing else; None: nowhere."""
     tls_client_address: Address | None = None
     """Where to listen for clients that speak TLS; None: nowhere."""
     tls_certificate: Path | None = None
@@ -215,6 +217,7 @@ class Config:
             "client_address" if self.client_address else "client": self.listen,
             "tls_client_address": self.tls_client_address,
             "admin_address": self.admin_address,
+            "metrics_address": self.metrics_address,
         }
         if not self.is_alone:
             key, place = self.peer_place
@@ -405,8 +408,8 @@ def _translated(found: ZooCfg) -> Config:
     if found.admin_closed_by:
         LOG.warning(
             "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"
-            " metrics and health checks remove that, set admin.serverAddress=127.0.0.1, and put a"
-            " proxy with TLS in front",
+            " the console and health checks remove that, set admin.serverAddress=127.0.0.1, and put"
+            " a proxy with TLS in front",
             " with ".join(found.admin_closed_by),
         )
     return structure(found.settings)
@@ -495,8 +498,11 @@ def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> 
             yield f"tls_client_address = {tls} is the address of something else"
     if admin is not None and str(admin) in {*taken, str(tls)}:
         yield f"admin_address = {admin} is the address of something else"
+    metrics = config.metrics_address
+    if metrics is not None and str(metrics) in {*taken, str(tls), str(admin)}:
+        yield f"metrics_address = {metrics} is the address of something else"
     clients = config.listen if is_member else config.client_address
-    if config.peer_address is not None and config.peer_address in (clients, tls, admin):
+    if config.peer_address is not None and config.peer_address in (clients, tls, admin, metrics):
         yield f"peer_address = {config.peer_address} is the address of something else"
 
 

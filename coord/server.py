@@ -205,7 +205,7 @@ class Server:
         """Serve until a signal comes; raises StartError, StopError."""
         try:
             listeners = self._listeners()
-            admin = self._admin(listeners)
+            admin = [*self._admin(listeners), *self._metrics()]
         except (CredentialError, ListenError) as error:
             raise StartError(str(error)) from None
         for line in self._storage.warnings:
@@ -362,6 +362,24 @@ class Server:
                 await trio.sleep(1)
 
         return [Admin(sockets, answer_get, self.complain).serve, keep_asking]
+
+    def _metrics(self) -> list[Callable[[], Awaitable[None]]]:
+        """What answers at the address for metrics alone."""
+        address = self.config.metrics_address
+        if address is None:
+            return []
+        try:
+            from coord.status.admin_pages import AdminRequest, Page, page
+            from coord.tasks.admin import Admin
+        except ImportError as error:
+            raise StartError(f"metrics_address needs what is not installed: {error}") from None
+
+        def answer_get(request: AdminRequest) -> Page:
+            if request.path == "/metrics":
+                return page(request.path, self._status())
+            return Page(404, "text/plain", b"only /metrics is here\n")
+
+        return [Admin(listen("metrics_address", address), answer_get, self.complain).serve]
 
     def _status(self) -> Status:
         status = status_of(

@@ -98,8 +98,12 @@ class ZooCfg:
                 " file keeps out. Take the digest entries out of your ACLs, then remove this key"
             )
         admin_tls = [key for key in _ADMIN_TLS if given.take(key).lower() not in _OFF]
-        is_closed = admin_tls and settings.pop("admin_address", None)
-        return cls(settings, sorted(given.left), given.faults, admin_tls if is_closed else [])
+        admin, metrics = given.http_addresses(wants_tls=bool(admin_tls))
+        places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
+        settings |= {key: place for key, place in places.items() if place}
+        return cls(
+            settings, sorted(given.left), given.faults, admin_tls if admin or metrics else []
+        )
 
 
 def is_zoo_cfg(text: str) -> bool:
@@ -270,13 +274,22 @@ class _Given:
         if self.take("quorumListenOnAllIPs").lower() == "true" and own:
             peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])
             found["peer_address"] = f"{ANYWHERE}:{peer.rpartition(':')[2]}"
+
+    def http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
+        """Return the admin address that the file names, and one for metrics alone; "": none."""
+        host, port = self._metrics_place()
+        metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
         is_on = self.take("admin.enableServer").lower()
-        host, port = self.take("admin.serverAddress"), self.take("admin.serverPort")
-        if not (is_on or host or port):  # then Prometheus finds the metrics where they were
-            host, port = self._metrics_place()
-            is_on = "" if port else "false"
-        if is_on != "false":
-            found["admin_address"] = f"{_bracketed(host or ANYWHERE)}:{port or ADMIN_PORT}"
+        admin_host, admin_port = self.take("admin.serverAddress"), self.take("admin.serverPort")
+        if not (is_on or admin_host or admin_port or wants_tls):
+            return metrics, ""  # Prometheus finds them where they were
+        if is_on == "false" or not (is_on or admin_host or admin_port):
+            return "", metrics
+        admin_port = admin_port or ADMIN_PORT
+        return (
+            f"{_bracketed(admin_host or ANYWHERE)}:{admin_port}",
+            "" if port == admin_port else metrics,
+        )
 
     def _metrics_place(self) -> tuple[str, str]:
         """Return the host and the port of metrics in clear; without a port there are none."""

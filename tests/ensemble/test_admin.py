@@ -202,3 +202,14 @@ def test_each_trouble_raises_its_alert_and_no_other(tmp_path):
         stages.append(ensemble.scrape())
     one, all_down = {"CoordReplicaDown", "CoordVoteLost"}, {"CoordReplicaDown", "CoordNoLeader"}
     assert fired(stages, [set(), {SLOW}, one, one | all_down, all_down], tmp_path) == ""
+
+
+def test_the_address_for_metrics_has_nothing_else(tmp_path):
+    class MeasuredEnsemble(AdminEnsemble):
+        def settings(self, replica):
+            return {"metrics_address": super().settings(replica)["admin_address"]}
+
+    with MeasuredEnsemble(tmp_path, 1) as ensemble:
+        assert ensemble.scrape()["ephemerals_count", 'job="coord",instance="1"'] == "0"
+        for path in ("/", "/console", "/commands/dump", "/metrics/../console"):
+            assert ensemble.get(1, path)[0] == 404
