@@ -129,13 +129,12 @@ _ANY_SCHEME: Final = lazy_pattern(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNO
 _SETTING: Final = (
     r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove)="
 )
+_VARIABLE: Final = r"\$[{(]|\$[A-Z_]{2}|\{\{|(?<!%[0-9A-F]{2})%[A-Z_]{3,}%"
 _SLIPS: Final = {
-    lazy_pattern(r"[?#]|&\w+="): "begins settings or a comment",
-    lazy_pattern(
-        r"\$[{(]|\$[A-Z_]{2}|\{\{|%[A-Z_]{3,}%"
-    ): "begins a variable that nobody filled in",
-    lazy_pattern(r"[\\\u2018\u2019\u201c\u201d]"): "is left over from quoting",
-    lazy_pattern("[\uff03\uff06\uff0c\uff0f\uff1b\uff1f]"): "only looks like a separator",
+    r"#[^\d/]|&\w+=": "begins settings or a comment",
+    _VARIABLE: "begins a variable that nobody filled in",
+    r"[\\\u2018\u201c\u201d]|\u2019(?!\w)": "is left over from quoting",
+    r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": "only looks like a separator",
 }
 """What may stand in the name of a znode, but in a chroot is a slip unless it is escaped."""
 _UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
@@ -188,7 +187,8 @@ class Hosts:
         if any(other not in ("", last) for other in others) or ("" in others and any(others)):
             raise ValueError(
                 f"the servers have different chroots: {', '.join(map(repr, [*others, last]))};"
-                " write one, behind the last server"
+                " write one, behind the last server."
+                ' A chroot has "%20" for a blank and "%2C" for a comma, behind "zk://"'
             )
         return cls(tuple((each.host, each.port) for each in addresses), last)
 
@@ -240,10 +240,12 @@ def _parted(word: str) -> tuple[str, str]:
 
 def _chroot(written: str, *, is_url: bool) -> str:
     """Return a path as the servers have it; "" for the root."""
-    if found := re.search(rf"\W{_SETTING}", unquote(written)):  # no more of it: it may be secret
-        raise ValueError(f'{found[0]!r} stands in the chroot: settings follow a "?"')
+    found = re.search(rf"\W{_SETTING}", written) or re.search(rf"\?{_SETTING}", unquote(written))
+    if found:  # no more of it is shown: it may be secret
+        way = 'If the znode is called so, write "zk://" first, and "%3D" for "="'
+        raise ValueError(f'{found[0]!r} stands in the chroot: settings follow a "?". {way}')
     for slip, why in _SLIPS.items():
-        if found := slip.search(written):
+        if found := re.search(slip, written):
             way = f'write "zk://" first, and "{_escaped(found[0][0])}" for {found[0][0]!r}'
             raise ValueError(f"{found[0]!r} in the chroot {why}. If the znode is called so, {way}")
     path = unquote(written) if is_url else written

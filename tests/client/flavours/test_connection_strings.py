@@ -26,6 +26,7 @@ def meaning(chroot="/app", **settings):
 
 AS_FOR_KAZOO = ["/app/x", "/app-1.2_x", "/äpp", "/a=b", "/a@b", "/a:b", "/r&d", "/a+b", "/100%"]
 AS_FOR_KAZOO += ["/a%2Fb", "/a%20b", "/$a", "/.app", "/app..", "/App", "/timeout", "/auth/tls"]
+AS_FOR_KAZOO += ["/c#", "/c#/x", "/team#1", "/o\u2019neil", "/一\uff0c二", "/本A日"]
 
 READ = {
     **{f"a:1,b:2{chroot}": meaning(chroot) for chroot in AS_FOR_KAZOO},
@@ -68,6 +69,10 @@ READ = {
     "a:1,b:2?timeout=6s": meaning("", **SIX),
     "a:1,b:2/?timeout=6s": meaning("", **SIX),
     "a:1,b:2/a%2Fb?timeout=6s": meaning("/a%2Fb", **SIX),
+    "a:1,b:2/本A日?timeout=6s": meaning("/本A日", **SIX),
+    "a:1,b:2/c#?timeout=6s": meaning("/c#", **SIX),
+    "zk://a:1,b:2/%E6%9C%ACA%E6%97%A5": meaning("/本A日"),
+    "zk://a:1,b:2/jobs/timeout%3D5": meaning("/jobs/timeout=5"),
     "a:1,b:2/app?tls_ca=/etc/ca.pem": meaning(tls=Tls(ca="/etc/ca.pem")),
     "a:1,b:2/app?tls=true&timeout=6s": meaning(tls=True, **SIX),
     "ZKS://a:1,b:2/app": meaning(tls=True),
@@ -101,7 +106,8 @@ REFUSED = {
         *(f"a:1/app{unseen}" for unseen in "\u200b\u00ad\u3164\ufe0f\x1b\udcff"),
         *("a:1/x/../app", "a:1/./app", "zk://a:1/%2E%2E/app", "zk://a:1/app%0A", "zk://a:1/%FF"),
     ],
-    "different chroots": ["a:1/app,b:2", "a:1/app,b:2/other", "a:1/my app"],
+    "different chroots": ["a:1/app,b:2", "a:1/app,b:2/other"],
+    '"%20" for a blank': ["a:1/my app", "a:1/a,b"],
     "would make a server of the chroot": ["a:1/ app"],
     "has its port in the chroot": ["a/app:2181", "zk//a:2181/app", "zk:/a:2181/app"],
     "without": ["a:1,kafka://b:2/app", "a:1,zks://b:2/app"],
