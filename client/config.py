@@ -373,7 +373,7 @@ def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
 PREFIX: Final = "COORD_"
 """What the names of a client's environment variables begin with."""
 
-_NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_")
+_NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
 """How those go on that are no client's: for builds, tests and replicas, and what the commands tell
 the programs they run."""
 _OF_A_SERVICE: Final = lazy_pattern(

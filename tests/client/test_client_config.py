@@ -104,6 +104,7 @@ async def test_settings_given_to_connect_go_over_those_of_the_configuration(fake
 OTHERS = {
     "PATH": "/bin",
     "COORD_PURE": "1",  # the server's
+    "COORD_SCRATCH_DATA": "1",
     "COORD_LOG_LEVEL": "debug",  # a replica's
     "COORD_LOCK_TOKEN": "7",  # that of a command, to its child
     # What Kubernetes says of services named coord and coord-tls, and Docker of a link:
