@@ -1,14 +1,12 @@
-"""The configuration of one replica: TOML -> cattrs -> frozen attrs classes, all faults at once."""
+"""The configuration of one replica: TOML -> frozen attrs classes, all faults at once."""
 
 import logging
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import Any
+from types import UnionType
+from typing import Any, get_args
 
 import attrs
-import cattrs
-from cattrs.errors import IterableValidationNote
-from cattrs.gen import make_dict_structure_fn, override
 
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
@@ -318,16 +316,16 @@ class Config:
         )
 
 
-def _text(value: object, _type: type[str]) -> str:
+def _text(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError(f"{value!r} is not a text")  # noqa: TRY004
     return value
 
 
-def _texts(value: object, _type: object) -> tuple[str, ...]:
+def _texts(value: object) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise ValueError(f"{value!r} is not a list of texts")  # noqa: TRY004
-    return tuple(_text(each, str) for each in value)
+    return tuple(_text(each) for each in value)
 
 
 def _tables(value: object) -> list[dict[str, Any]]:
@@ -336,50 +334,85 @@ def _tables(value: object) -> list[dict[str, Any]]:
     raise ValueError("each one is a table of its own, and begins with a line [[replicas]]")
 
 
-def _integer(value: object, _type: type[int]) -> int:
+def _integer(value: object) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
         raise ValueError(f"{value!r} is not a whole number")  # noqa: TRY004
     return value
 
 
-def _milliseconds(value: object, _type: type[int]) -> int:
-    return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else _integer(value, int)
+def _milliseconds(value: object) -> int:
+    return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else _integer(value)
 
 
-def _boolean(value: object, _type: type[bool]) -> bool:
+def _boolean(value: object) -> bool:
     if not isinstance(value, bool):
         raise ValueError(f"{value!r} is neither true nor false")  # noqa: TRY004
     return value
 
 
-def _path(value: object, _type: type[Path]) -> Path:
-    return located(_text(value, str)).absolute()
+def _path(value: object) -> Path:
+    return located(_text(value)).absolute()
 
 
-def _converter() -> cattrs.Converter:
-    """Return what makes a configuration of TOML's values; it collects the ValueErrors of these."""
-    converter = cattrs.Converter(forbid_extra_keys=True)
-    converter.register_structure_hook(int, _integer)
-    converter.register_structure_hook(str, _text)
-    converter.register_structure_hook(bool, _boolean)
-    converter.register_structure_hook(Path, _path)
-    converter.register_structure_hook(Address, lambda value, _type: Address.parse(value))
-    converter.register_structure_hook_func(lambda kind: kind == tuple[str, ...], _texts)
-    converter.register_structure_hook_func(
-        lambda kind: kind == tuple[ReplicaConfig, ...],
-        lambda value, _type: tuple(converter.structure(_tables(value), list[ReplicaConfig])),
-    )
-    for record in (ReplicaConfig, Config):
-        times: Any = {
-            field.name: override(struct_hook=_milliseconds)
-            for field in attrs.fields(record)
-            if field.name.endswith("_ms")
-        }
-        converter.register_structure_hook(
-            record,
-            make_dict_structure_fn(record, converter, _cattrs_forbid_extra_keys=True, **times),
+_READERS: dict[object, Callable[[object], object]] = {
+    int: _integer,
+    str: _text,
+    bool: _boolean,
+    Path: _path,
+    Address: Address.parse,
+    tuple[str, ...]: _texts,
+}
+"""Type of a field -> what makes it of a value of TOML, or raises ValueError."""
+
+
+def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
+    """Return the object for a table, or add its faults and return None.
+
+    where: the key of the table; "" for the file.
+    """
+    fields, values, before = attrs.fields_dict(cls), {}, len(faults)
+    above = f"{where}." if where else ""
+    for name, field in fields.items():
+        if name in raw:
+            try:
+                values[name] = _value(field, raw[name], faults)
+            except (ValueError, OverflowError, OSError) as error:
+                faults.append(f"{above}{name}: {error}")
+        elif field.default is attrs.NOTHING:
+            faults.append(f"{above}{name}: is missing")
+    unknown = sorted(raw.keys() - fields.keys())
+    faults += (f"{above}{key}: unknown key; known are {', '.join(fields)}" for key in unknown)
+    for name, value in values.items():
+        try:
+            if (check := fields[name].validator) is not None:
+                check(None, fields[name], value)
+        except ValueError as error:
+            faults.append(f"{where}: {error}" if where else str(error))
+    return cls(**values) if len(faults) == before else None
+
+
+def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
+    """Return the value of a field; raise ValueError, or add the faults of its tables."""
+    kind: object = field.type
+    if kind == tuple[ReplicaConfig, ...]:
+        return tuple(
+            _record(ReplicaConfig, table, f"{field.name}.[{place}]", faults)
+            for place, table in enumerate(_tables(value))
         )
-    return converter
+    if kind == dict[str, str]:
+        return _table_of_texts(value, field.name, faults)
+    if isinstance(kind, UnionType):  # with None
+        return None if value is None else _READERS[get_args(kind)[0]](value)
+    return _milliseconds(value) if field.name.endswith("_ms") else _READERS[kind](value)
+
+
+def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
+    if not isinstance(value, dict):
+        raise ValueError('is not a table: write {name = "text"}')  # noqa: TRY004
+    for key, each in value.items():
+        if not isinstance(each, str):
+            faults.append(f"{where}.[{key}]: {each!r} is not a text")
+    return dict(value)
 
 
 def load(path: Path) -> Config:
@@ -417,12 +450,9 @@ def _translated(found: ZooCfg) -> Config:
 
 def structure(raw: dict[str, Any]) -> Config:
     """Check what a configuration file holds; raises ConfigError with every fault found."""
-    try:
-        config = _converter().structure(raw, Config)
-    except (cattrs.BaseValidationError, ValueError, TypeError) as error:
-        ranges = [*_out_of_range(raw, Config, ""), *_replicas_out_of_range(raw)]
-        raise ConfigError(list(dict.fromkeys([*_faults(error, ""), *ranges]))) from None
-    faults = list(_contradictions(config))
+    faults: list[str] = []
+    config: Config = _record(Config, raw, "", faults)
+    faults = faults or list(_contradictions(config))
     if faults:
         raise ConfigError(faults)
     return attrs.evolve(config, quorums=parse(config.quorums, config.voters).text)
@@ -524,46 +554,3 @@ def _tls_faults(config: Config) -> Iterator[str]:
             contexts(config.tls)
         except CredentialError as error:
             yield from () if error.is_early else error.faults
-
-
-def _faults(error: BaseException, where: str) -> Iterator[str]:
-    """Flatten cattrs' tree of errors into sentences that begin with the key."""
-    if isinstance(error, cattrs.ForbiddenExtraKeysError):
-        known = ", ".join(attribute.name for attribute in attrs.fields(error.cl))
-        for key in sorted(error.extra_fields):
-            yield f"{where}{key}: unknown key; known are {known}"
-    elif isinstance(error, cattrs.BaseValidationError):
-        for inner in error.exceptions:
-            yield from _faults(inner, where + _place(inner))
-    elif isinstance(error, KeyError):
-        yield f"{where.rstrip('. ')}: is missing"
-    else:
-        yield f"{where.rstrip('. ')}: {error}" if where else str(error)
-
-
-def _out_of_range(raw: dict[str, Any], record: type, where: str) -> Iterator[str]:
-    """What the fields' own checks say; cattrs makes no object, so runs none, if a type is wrong."""
-    for attribute in attrs.fields(record):
-        value = raw.get(attribute.name)
-        if attribute.validator is not None and isinstance(value, attribute.type or object):
-            try:
-                attribute.validator(None, attribute, value)
-            except ValueError as error:
-                yield f"{where}{error}"
-
-
-def _replicas_out_of_range(raw: dict[str, Any]) -> Iterator[str]:
-    replicas = raw.get("replicas")
-    for place, replica in enumerate(replicas if isinstance(replicas, list) else []):
-        if isinstance(replica, dict):
-            yield from _out_of_range(replica, ReplicaConfig, f"replicas.[{place}]: ")
-
-
-def _place(error: BaseException) -> str:
-    for note in getattr(error, "__notes__", ()):
-        if isinstance(note, IterableValidationNote):
-            return f"[{note.index}]."
-        name = getattr(note, "name", None)
-        if name is not None:
-            return f"{name}."
-    return ""

@@ -24,9 +24,7 @@ import struct
 import types
 import typing
 from collections.abc import Callable
-from typing import Annotated, Any, Protocol, Self, TypeVar
-
-import attrs
+from typing import Annotated, Any, ClassVar, Protocol, Self, TypeVar
 
 from coord.frozen import frozen
 
@@ -156,7 +154,7 @@ class Field:
 
 
 def _field(name: str, annotation: object) -> Field:
-    if isinstance(annotation, type) and (attrs.has(annotation) or _is_self_coded(annotation)):
+    if isinstance(annotation, type) and (_is_record(annotation) or _is_self_coded(annotation)):
         return Field(name, annotation)
     encodings = [m for m in getattr(annotation, "__metadata__", ()) if isinstance(m, Encoding)]
     if not encodings:
@@ -178,7 +176,12 @@ def _item_annotation(annotation: object) -> object:
 def fields(cls: type) -> list[Field]:
     """Return the fields of a record, in their order: for who reads them without this codec."""
     hints = typing.get_type_hints(cls, include_extras=True)
-    return [_field(each.name, hints[each.name]) for each in attrs.fields(cls)]
+    return [_field(*each) for each in hints.items() if typing.get_origin(each[1]) is not ClassVar]
+
+
+def _is_record(cls: type) -> bool:
+    """As `attrs.has`, which would make attrs write the methods of the class: see `frozen`."""
+    return any("__attrs_attrs__" in vars(each) for each in cls.__mro__)
 
 
 def _is_self_coded(cls: type) -> bool:

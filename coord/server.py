@@ -12,7 +12,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import cache, partial
-from importlib import import_module, resources
+from importlib import import_module
 from pathlib import Path
 from shlex import quote
 from types import FunctionType
@@ -594,7 +594,7 @@ def _genesis(config: Config) -> Settings:
 
 @cache
 def _console_file(name: str) -> bytes:
-    return resources.files("coord.console").joinpath(name).read_bytes()
+    return Path(__file__).with_name("console").joinpath(name).read_bytes()
 
 
 def _chance(seed: int) -> Callable[[int, int], int]:
@@ -607,7 +607,7 @@ def _build() -> str:
 
 
 def _of_build(name: str) -> str:
-    record = resources.files("coord").joinpath(name)
+    record = Path(__file__).with_name(name)
     return record.read_text(encoding="utf-8").strip() if record.is_file() else ""
 
 

@@ -113,7 +113,7 @@ def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
 
 
 EACH_CLASS = """
-import gc, inspect, coord.cli.hold, coord.cli.shell.command, coord.client.blocking, coord.server
+import gc, inspect, coord.cli.hold, coord.cli.shell.running, coord.client.blocking, coord.server
 from coord.frozen import _Placeholder
 
 found = [each for each in gc.get_objects() if isinstance(each, _Placeholder)]

@@ -35,6 +35,7 @@ from typing import Literal, TypeVar
 import attrs
 
 from coord.frozen import frozen
+from coord.lazy import lazy_pattern
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 """Whose names the contenders bear: "coord" contends with all of them, another one with its like.
@@ -54,7 +55,7 @@ _SIGN = "c002d000"
 """Tells our contenders from Go's, and from those of releases that delete no strays."""
 
 
-@attrs.frozen(order=True)
+@frozen(order=True)
 class Contender:
     """One znode of a queue, as its name tells."""
 
@@ -108,7 +109,7 @@ class Layout:
         return self.sign + (str(unique) if self.dashes else unique.hex)[len(self.sign) :]
 
 
-BARE_KAZOO = re.compile("[0-9a-f]{32}")
+BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
 """The name of what kazoo makes for a semaphore and a double barrier: the marker alone."""
 
 _OURS = "[0-9a-f]{32}-[0-9a-f]{16}"
@@ -124,7 +125,7 @@ _CURATOR_TAGS: dict[str, Kind] = {
 
 _FOREIGN = Layout(
     {},
-    re.compile(
+    lazy_pattern(
         f"^(?!{_OURS}).*?"
         "(up__lock__|up-__WRIT__|__lock__|__WRIT__|__rlock__|__READ__|lock-|latch-)" + _NUMBER
     ),
@@ -140,7 +141,7 @@ _COORD = Layout(
         "read": "{marker}-{session:016x}-read-",
         "upgrade": "{marker}-{session:016x}-upgrade-",
     },
-    re.compile(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
+    lazy_pattern(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
     {"": "write", "read-": "read", "upgrade-": "upgrade"},
     dashes=False,
     container=True,
@@ -169,7 +170,7 @@ _COORD_SHARED = _known_as(
 # kazoo makes sure of the parent once and then relies on it, so there it is no container.
 _KAZOO = Layout(
     {"write": "{marker}__lock__"},
-    re.compile("(__lock__)" + _NUMBER),
+    lazy_pattern("(__lock__)" + _NUMBER),
     {"__lock__": "write"},
     dashes=False,
     container=False,
@@ -177,7 +178,7 @@ _KAZOO = Layout(
 
 _KAZOO_SHARED = Layout(
     {"write": "{marker}__lock__", "read": "{marker}__rlock__", "upgrade": "{marker}-up__lock__"},
-    re.compile("(-up__lock__|__lock__|__rlock__)" + _NUMBER),
+    lazy_pattern("(-up__lock__|__lock__|__rlock__)" + _NUMBER),
     {"__lock__": "write", "__rlock__": "read", "-up__lock__": "upgrade"},
     dashes=False,
     container=False,
@@ -185,7 +186,7 @@ _KAZOO_SHARED = Layout(
 
 _CURATOR = Layout(
     {"write": "_c_{marker}-lock-"},
-    re.compile("(lock-)" + _NUMBER),
+    lazy_pattern("(lock-)" + _NUMBER),
     {"lock-": "write"},
     dashes=True,
     container=True,
@@ -197,7 +198,7 @@ _CURATOR_SHARED = Layout(
         "read": "_c_{marker}-__READ__",
         "upgrade": "_c_{marker}-up-__WRIT__",
     },
-    re.compile("(up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
+    lazy_pattern("(up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
     {"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"},
     dashes=True,
     container=True,
@@ -205,7 +206,7 @@ _CURATOR_SHARED = Layout(
 
 _CURATOR_LATCH = Layout(
     {"write": "_c_{marker}-latch-"},
-    re.compile("(latch-)" + _NUMBER),
+    lazy_pattern("(latch-)" + _NUMBER),
     {"latch-": "write"},
     dashes=True,
     container=True,
@@ -214,15 +215,15 @@ _CURATOR_LATCH = Layout(
 # go-zookeeper takes Curator's names and kazoo's for contenders, whoever made them.
 _ZK = Layout(
     {"write": "_c_{marker}-lock-"},
-    re.compile("(lock-|__)" + _NUMBER),
+    lazy_pattern("(lock-|__)" + _NUMBER),
     {"lock-": "write", "__": "write"},
     dashes=False,
     container=False,
     sign=_SIGN,
 )
 
-_GO = re.compile(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
-_UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
+_GO = lazy_pattern(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
+_UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
 def may_be_go(name: str) -> bool:
@@ -237,7 +238,7 @@ def is_surely_go(name: str) -> bool:
 
 _CURATOR_ANY = Layout(
     {},
-    re.compile("(lock-|latch-|up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
+    lazy_pattern("(lock-|latch-|up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
     _CURATOR_TAGS,
     dashes=True,
     container=True,
@@ -328,7 +329,7 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
 }
 """Semaphores."""
 
-_OF_A_HOLD = re.compile(
+_OF_A_HOLD = lazy_pattern(
     f"/{_OURS}(-|__)"  # contenders and permits
     "|/[0-9a-f]{32}(-permit|__party__)$"
     r"|/[0-9a-f]{32}(-up)?__r?lock__\d{10}$"
@@ -336,9 +337,9 @@ _OF_A_HOLD = re.compile(
 )
 
 _BESIDE = {
-    re.compile(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
-    re.compile(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # who is at a double barrier
-    re.compile(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
+    lazy_pattern(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
+    lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # who is at a double barrier
+    lazy_pattern(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
 }
 """Names that a program may give as well, and what else is there where a recipe has given them."""
 
@@ -350,8 +351,8 @@ def is_of_a_hold(path: str) -> bool | str:
     """
     if _OF_A_HOLD.search(path) is not None:
         return True
-    found = (each.fullmatch(path) for each in _BESIDE)
-    beside = (match.expand(_BESIDE[match.re]) for match in found if match is not None)
+    found = ((each.fullmatch(path), other) for each, other in _BESIDE.items())
+    beside = (match.expand(other) for match, other in found if match is not None)
     return next(beside, False)
 
 

@@ -414,7 +414,7 @@ async def prove(calls: Calls, session: Session, how: Prove) -> None:
 # see it, or not at all.
 
 
-@attrs.frozen
+@frozen
 class PinnedCalls(Calls):
     """The requests of one client while it holds something."""
 

@@ -12,10 +12,9 @@ the guard records that number for all who come after.
 The guard goes `QUIET_MS` after the last Go program whose znode was deleted had reason to list.
 """
 
-import json
 import logging
 from contextlib import suppress
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 import attrs
 import trio
@@ -27,9 +26,16 @@ from coord.client.recipes.layouts import LOCKS, Contender, Layout, is_surely_go,
 from coord.client.recipes.leftovers import Leftover
 from coord.client.recipes.multi import MultiFailed
 from coord.client.watch_registry import Waiter, WatchSet
+from coord.frozen import define, frozen
+from coord.lazy import LazyModule
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import WatcherType
+
+if TYPE_CHECKING:
+    import json
+else:
+    json = LazyModule("json")
 
 GUARD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
 """Go's error shows it, from its last dash on. With a letter first, Curator sorts it last."""
@@ -58,7 +64,7 @@ def may_hold(queue: list[Contender], names: list[str]) -> list[Contender]:
     return queue[:spared] + [each for each in queue[spared:] if not may_be_go(each.name)]
 
 
-@attrs.frozen
+@frozen
 class GoGuard:
     """What the guard's znode holds."""
 
@@ -75,7 +81,7 @@ class GoGuard:
         return attrs.evolve(self, sessions=(*others, session)[-SESSIONS_MAX:])
 
 
-@attrs.define(eq=False)
+@define(eq=False)
 class Sweeping(Leftover):
     """A contender's znode, beside which strays are deleted whenever it lists the queue."""
 

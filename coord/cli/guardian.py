@@ -23,12 +23,11 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
 
-KILL_SHARE: Final = 0.2
+KILL_SHARE = 0.2
 """Share of the grace that is left at SIGKILL, for the kernel to carry it out."""
 
-LOOK_S: Final = 1.0
+LOOK_S = 1.0
 """How often to look at the clock, in seconds: it runs on while the machine sleeps."""
 
 

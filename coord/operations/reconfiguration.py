@@ -23,6 +23,7 @@ import attrs
 
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.lazy import lazy_pattern
 from coord.quorums import QuorumError, parse
 from coord.state.genesis import EIGHTH_RULES, FOURTH_RULES, Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
@@ -32,11 +33,11 @@ from coord.wire.requests import ReconfigRequest
 ID_MAX: Final = 255
 MEMBERS_MAX: Final = 100
 """More than anybody has; a text could name a few thousand."""
-_KEYS: Final = re.compile(
+_KEYS: Final = lazy_pattern(
     r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=|digest_algorithm=)"
 )
-_SERVER: Final = re.compile(r"server\.(\d{1,3})\s*=\s*(\S+)")
-_DISK: Final = re.compile(r"server\.(\d{1,3})\.disk\s*=\s*new")
+_SERVER: Final = lazy_pattern(r"server\.(\d{1,3})\s*=\s*(\S+)")
+_DISK: Final = lazy_pattern(r"server\.(\d{1,3})\.disk\s*=\s*new")
 _ROLES: Final = {
     "": MemberRole.VOTER,
     "participant": MemberRole.VOTER,

@@ -18,7 +18,6 @@ a member, or is away and may be one: it does not know such entries. Who is away 
 """
 
 import contextlib
-import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
@@ -30,6 +29,7 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.node import Backlogged, Node, NotLeading
 from coord.consensus.role import Flow
+from coord.lazy import lazy_pattern
 from coord.operations.ensemble import is_for_listening, server_line
 from coord.operations.reconfiguration import (
     WrongChangeError,
@@ -69,7 +69,7 @@ RIVAL_STEADY_MS: Final = 20_000
 """The same for one that came beside another."""
 
 
-_HEIR: Final = re.compile(r"leader=(\d{1,3})")
+_HEIR: Final = lazy_pattern(r"leader=(\d{1,3})")
 """Who is to lead: no configuration, but asked for in the same way."""
 _ROLES: Final = {
     MemberRole.VOTER: "votes",

@@ -5,6 +5,7 @@ from typing import Final
 import attrs
 
 from coord import jute
+from coord.frozen import frozen
 from coord.jute import Bool, Bytes, Int, Rest, Text
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.paths import ROOT
@@ -64,7 +65,7 @@ class NewerReleaseError(ValueError):
     """The log is applied by rules that this code does not know; one sentence that says so."""
 
 
-@attrs.frozen
+@frozen
 class Settings:
     """Made once by the founder of an ensemble, in entry 1; chance comes in as the two keys."""
 

@@ -12,7 +12,6 @@ Nothing is written to a folder that holds something else, unless a volume brings
 import fcntl
 import json
 import os
-import re
 import shlex
 import shutil
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from typing import Final
 import attrs
 
 from coord.frozen import frozen
+from coord.lazy import lazy_pattern
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.write_ahead import AHEAD
@@ -36,11 +36,11 @@ LOCK: Final = "lock"
 IDENTITY: Final = "identity.json"
 _IDENTITY_UNFINISHED: Final = "identity.json.new"
 """Of an earlier release, when its first start was cut short."""
-_TREE: Final = re.compile(r"tree\.(\d+)")
+_TREE: Final = lazy_pattern(r"tree\.(\d+)")
 
 _LOST_DISKS: Final = "lost-disks.json"
 
-_BROUGHT: Final = re.compile(
+_BROUGHT: Final = lazy_pattern(
     r"\..*|lost\+found|a?quota\.(user|group)|System Volume Information|\$RECYCLE\.BIN|myid"
 )
 """What volumes, mounts and new home folders hold from the start, and ZooKeeper's number of a server

@@ -11,9 +11,9 @@ import trio.testing
 from prompt_toolkit.history import InMemoryHistory
 
 from coord.cli.shell import prompt
-from coord.cli.shell.command import run_script
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.output import Output
+from coord.cli.shell.running import run_script
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import UsageError, quoted, split
 from coord.cli.shell.table import COMMANDS

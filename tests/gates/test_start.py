@@ -40,8 +40,12 @@ def loaded(program, *arguments, **environment):
         ("import coord.client", 15, {*NOT_FOR_A_CLIENT, "click", "json"}),
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.cli.lock, coord.cli.hold", 15, NOT_FOR_A_CLIENT),
-        ("import coord.cli.shell.command", 20, NOT_FOR_A_CLIENT),
-        ("import coord.cli.serve, coord.cli.serving", 60, {*LARGE, "coord.client"}),
+        ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
+        (
+            "import coord.cli.serve, coord.cli.serving",
+            35,
+            {*LARGE, "cattrs", "importlib.resources", "coord.client"},
+        ),
     ],
 )
 def test_a_program_loads_only_what_it_needs(program, classes_max, unwanted):
@@ -50,7 +54,9 @@ def test_a_program_loads_only_what_it_needs(program, classes_max, unwanted):
     assert classes <= classes_max, "decorate classes with coord.frozen, not with attrs"
 
 
-@pytest.mark.parametrize("line", ["--version", "--help", "lock -h", "elect -h", "serve -h"])
+@pytest.mark.parametrize(
+    "line", ["--version", "--help", "lock -h", "elect -h", "serve -h", "shell -h"]
+)
 def test_help_needs_neither_trio_nor_attrs(line):
     said, _classes, modules = loaded(COORD, *line.split())
     assert "coord " in said
