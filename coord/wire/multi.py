@@ -59,7 +59,7 @@ RESULTS: dict[OpCode, type[Any] | None] = {
 
 Part = TypeVar("Part")
 
-_END = jute.encode(MultiHeader(opcode=-1, done=True, error=-1))
+_END = bytes.fromhex("ffffffff 01 ffffffff")  # MultiHeader(opcode=-1, done=True, error=-1)
 
 
 @frozen
