@@ -10,7 +10,7 @@ from coord.consensus.epochs import REPLICA_MAX
 from coord.consensus.log import NOTHING_STORED, HardState
 from coord.frozen import frozen
 
-IDLE_HEARTBEATS: Final = 3
+IDLE_HEARTBEATS: Final = 4
 """The leader of an idle ensemble may let so many intervals pass between two heartbeats."""
 
 

@@ -43,13 +43,14 @@ from coord.consensus.messages import (
     Vote,
 )
 from coord.consensus.role import NodeState
+from coord.consensus.settings import IDLE_HEARTBEATS
 
 VOTES_BYTES_MAX: Final = 1 << 20
 """Of what waits behind the log; it travels with promises and final words."""
 
 VOTES_MAX: Final = 64
 """So many writes wait to be decided: a few round trips' worth."""
-SILENCE: Final = 4
+SILENCE: Final = IDLE_HEARTBEATS + 1
 """Heartbeats without a word of a window after which it is taken for closed."""
 
 

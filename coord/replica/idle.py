@@ -5,7 +5,7 @@ Rules:
 1. A replica is idle when it has had no work for `election_ms`. Any work ends that at once.
 2. An idle replica has no timer of its own in the ordinary course. It ticks, and reports, when the
    leader's heartbeat is sent or comes.
-3. The report of an idle replica says how long it can go without a heartbeat: a third of
+3. The report of an idle replica says how long it can go without a heartbeat: two fifths of
    `election_ms` and of its lease at most, so both outlast a heartbeat that is late.
 4. The leader stretches the interval of its heartbeats to what it and every linked replica allow.
    A replica that has not said so allows nothing: it catches up, or runs an older release.
@@ -27,7 +27,7 @@ class Idleness:
         self._node = node
         self._clients = clients
         self._links = links
-        longest_ms = min(settings.election_ms, clients.lease.window_ms) // 3
+        longest_ms = min(settings.election_ms, clients.lease.window_ms) * 2 // 5
         heartbeat_ms = settings.heartbeat_ms
         self.interval_ms = max(heartbeat_ms, min(IDLE_HEARTBEATS * heartbeat_ms, longest_ms))
         """So long this replica can go without a heartbeat while it is idle (rule 3)."""

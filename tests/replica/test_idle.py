@@ -1,4 +1,4 @@
-"""An idle ensemble has a third of the heartbeats, and is as ready as a busy one."""
+"""An idle ensemble has a quarter of the heartbeats, and is as ready as a busy one."""
 
 import attrs
 import pytest
@@ -30,7 +30,7 @@ def heartbeats_in(ensemble, duration_ms, each_100_ms=lambda: None):
 
 def test_pings_are_answered_and_leave_the_ensemble_idle():
     ensemble, client = idle()
-    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 10
+    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 8
     assert client.xids() == [PING_XID] * 30
 
 
@@ -39,7 +39,7 @@ def test_an_idle_replica_is_due_only_when_a_heartbeat_is():
     for number in ensemble.living:
         replica = ensemble[number].replica
         ensemble.until(lambda replica=replica: replica._ticked_ms == replica.now_ms)
-        assert 300 <= replica.due_ms - replica.now_ms <= 325
+        assert 400 <= replica.due_ms - replica.now_ms <= 425
 
 
 @pytest.mark.parametrize("request_of", [lambda c: c.exists("/"), lambda c: c.create("/a")])
@@ -51,7 +51,7 @@ def test_any_other_request_brings_all_heartbeats_back(request_of):
 def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
     ensemble, _client = idle()
     replica = ensemble[ensemble.followers[0]].replica
-    settings = attrs.evolve(replica.settings.node, election_ms=450)
+    settings = attrs.evolve(replica.settings.node, election_ms=375)
     replica.idleness = Idleness(settings, replica.node, replica.clients, replica.links)
     ensemble.run(2000)
     assert 18 <= heartbeats_in(ensemble, 3000) <= 21
@@ -80,13 +80,13 @@ def test_a_silent_session_expires_within_two_idle_heartbeats_of_its_timeout():
     client.send(OpCode.PING, xid=PING_XID)
     heard_ms, timeout_ms = ensemble.now_ms, client.connection.timeout_ms
     ensemble.until(lambda: client.is_cut, 60_000)
-    assert 0 <= ensemble.now_ms - heard_ms - timeout_ms <= 2 * 325 + 100
+    assert 0 <= ensemble.now_ms - heard_ms - timeout_ms <= 2 * 425 + 100
 
 
 def test_a_window_stays_open_while_the_ensemble_is_idle():
     ensemble, client = idle(5, "simple L=3 R=3 F=4")
     window = ensemble.node(ensemble.leader).window
-    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 10
+    assert heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 8
     client.create("/a")
     ensemble.run(500)
     assert {ensemble.node(number).window for number in ensemble.living} == {window} != {0}
