@@ -121,10 +121,13 @@ def _left_out(rows: Sequence[Row]) -> str:
     asked = {int(row.get("coord_replica") or known_as(row, rows)) for row in rows}
     others = sorted(members[each] or f"replica {each}" for each in members.keys() - asked)
     strangers = [row["address"] for row in rows if "fault" in row and not known_as(row, rows)]
-    parts = [f"no member is known at {', '.join(strangers)}"] if strangers else []
-    parts += [f"not asked: {', '.join(others)}"] if others else []
-    way = ". Take a former member's address out of --hosts or COORD_HOSTS" if strangers else ""
-    return "; ".join(parts) + way
+    unasked = f"not asked: {', '.join(others)}" if others else ""
+    if not strangers:
+        return unasked
+    unknown = f"no member is known at {', '.join(strangers)}"
+    if others:
+        return f"{unknown}; {unasked}. A silent address may be one of theirs, or a former member's"
+    return f"{unknown}. Take a former member's address out of --hosts or COORD_HOSTS"
 
 
 def _status(rows: Sequence[Row], told: Sequence[Row], lacks_votes: bool) -> int:  # noqa: FBT001

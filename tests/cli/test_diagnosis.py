@@ -119,3 +119,13 @@ def test_while_replicas_are_upgraded_nothing_seems_wrong(upgraded):
     assert diagnose(mixed) == diagnose(rows)
     assert diagnose([*map(older, rows[:2]), DOWN]).findings[1] == "away: replica 3. Start it again"
     assert diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTE_LOST
+
+
+@pytest.mark.parametrize("told", ["c2:2181", ""])
+def test_a_stopped_member_under_another_name_is_not_taken_for_a_former_one(told):
+    """As by its IP address; a zoo.cfg need not tell client addresses at all."""
+    places = {"client_1": "c1:2181", "client_2": told, "client_3": "c3:2181"}
+    rows = [replica(1, "leader", "1 3", **places), replica(3, **places)]
+    said = "\n".join(diagnose([*rows, DOWN | {"address": "10.0.0.2:2181"}]).findings)
+    assert "may be one of theirs" in said
+    assert "Take a former" not in said
