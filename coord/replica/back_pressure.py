@@ -25,6 +25,7 @@ from typing import Final
 
 from coord.operations.slices import Slices
 from coord.replica.connections import OUTBOX_PAUSE_BYTES, PARKED_BYTES, Connection
+from coord.replica.fan_out import FanOut
 from coord.replica.origin import Origin
 from coord.replica.outbox import FINISH_MS, SlicedReplies
 from coord.state.watches import WatchTable
@@ -60,6 +61,7 @@ class BackPressure:
     ) -> None:
         """`take` handles a request that was parked; `cut_off` closes a connection, and says why."""
         self.sliced = SlicedReplies()
+        self.fan_out = FanOut()
         self.waiting: dict[Connection, None] = {}
         """Who was answered longest ago comes first."""
         self.portion = OUTBOX_PAUSE_BYTES
@@ -88,7 +90,9 @@ class BackPressure:
     @property
     def can_go_on(self) -> bool:
         """Whether it is worth while to come back at once, though nothing else happens."""
-        return self.is_urgent or bool(self.sliced) or self._watches.needs_sweep
+        return (
+            self.is_urgent or self.fan_out.is_due or bool(self.sliced) or self._watches.needs_sweep
+        )
 
     def look_at(self, connection: Connection) -> None:
         """It has sent something: let it wait if that spent its budget."""
@@ -126,8 +130,10 @@ class BackPressure:
     # ------------------------------------------------------------------------------- going on
 
     def go_on(self) -> None:
-        """Make a slice, sweep dropped watches, and let go on whom nothing holds back any longer."""
+        """Do a slice of all that goes in slices; let go on whom nothing holds back any longer."""
         self.is_urgent = False
+        if self.fan_out.is_due:
+            self.fan_out.go_on()
         if self.sliced:
             self.sliced.make_slice()
         self._watches.sweep()

@@ -45,11 +45,10 @@ from coord.replica.origin import Origin
 from coord.replica.outbox import Listings, Transport, reply_of
 from coord.replica.reconfig_replies import ReconfigReplies
 from coord.state.genesis import CONFIG_PATH
-from coord.state.permissions import may_read
 from coord.state.watches import WatchTable
 from coord.wire.connection import Command, ServerEvent
 from coord.wire.errors import DISK_FULL_ZXID, QuotaExceeded, ZooKeeperError
-from coord.wire.frames import FRAME_BYTES_MAX, FrameError, encode_notification, encode_reply
+from coord.wire.frames import FRAME_BYTES_MAX, FrameError, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, Id
 from coord.wire.requests import GetDataRequest, SaslReply
@@ -545,16 +544,8 @@ class Clients(Audience):
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """A znode changed: tell those who watch it and may read it."""
-        watchers = self.watches.trigger(event, path)
-        if not watchers:
-            return
-        frame = None
-        for watcher in watchers:
-            assert isinstance(watcher, Connection)
-            if may_read(acl, watcher.caller.identities):
-                if frame is None:
-                    frame = encode_notification(event, path, zxid)
-                watcher.write(frame)
+        if self.watches.count and (groups := self.watches.trigger(event, path)):
+            self.back_pressure.fan_out.tell(groups, event, path, zxid, acl)
 
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """There are more znodes or bytes at a path than its quota allows, or would be."""

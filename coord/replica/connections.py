@@ -123,7 +123,7 @@ class Connection(Outbox):
         request_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
         """`address` is the peer's, as `host:port`, for people."""
-        super().__init__(transport)
+        super().__init__(transport, identities)
         self.address = address
         self.protocol = ServerConnection(request_bytes_max)
         self.received_count = self.last_operation = 0
@@ -201,8 +201,10 @@ class Connection(Outbox):
         self.identify()
 
     def identify(self) -> None:
-        """Let its operations begin with who its client is by now."""
-        self.head = operation_head(self.session_id, self.attachment, self.caller.identities)
+        """Let its operations, and the events from now on, go by who its client is by now."""
+        self.catch_up()
+        self.identities = self.caller.identities
+        self.head = operation_head(self.session_id, self.attachment, self.identities)
 
     def admit_to_read(self, now_ms: int) -> None:
         """It is served without a session."""

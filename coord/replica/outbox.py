@@ -14,11 +14,14 @@ A long reply is made slice by slice, while the loop serves others between two sl
 """
 
 from collections import deque
+from operator import attrgetter
 from typing import Final, Protocol
 
 from coord.operations.slices import Slices
+from coord.state.permissions import may_read
 from coord.wire.errors import ZooKeeperError
 from coord.wire.frames import encode_notification, encode_reply, encode_reply_header
+from coord.wire.records import Id
 
 OUTBOX_BYTES_MAX: Final = 32 << 20
 """A client that lets this much pile up is cut off: no event is ever dropped, and replies alone
@@ -31,6 +34,7 @@ GATHERED_BYTES_MAX: Final = 64 << 20
 """When those in the making hold so much, the longest of them is finished first."""
 SLICED_MAX: Final = 4
 """A client with more of them unanswered is cut off."""
+_NUMBER: Final = attrgetter("number")
 
 
 class Transport(Protocol):
@@ -76,6 +80,29 @@ class SlicedReply:
         """What is to be sent; None while it is not whole."""
 
 
+class WatchEvent:
+    """A change, as its watchers are told of it."""
+
+    __slots__ = ("acl", "frame", "number")
+
+    def __init__(self, number: int, frame: bytes, acl: bytes) -> None:
+        self.number = number
+        """Later events have greater ones."""
+        self.frame = frame
+        self.acl = acl
+
+
+class EventFeed:
+    """Events for many connections, which each takes later: see `fan_out`."""
+
+    __slots__ = ("caught_up", "events")
+
+    def __init__(self) -> None:
+        self.events: list[WatchEvent] = []
+        self.caught_up: list[Outbox] = []
+        """Those that have taken all, and are to follow it again when it grows."""
+
+
 class Outbox:
     """What one client is to be sent; the driver moves the bytes."""
 
@@ -84,10 +111,13 @@ class Outbox:
         "cut",
         "dirty",
         "fault",
+        "feeds",
         "finishing_ms",
         "has_taken",
         "held",
         "held_bytes",
+        "identities",
+        "notified",
         "outbox",
         "outbox_bytes",
         "outbox_bytes_max",
@@ -97,8 +127,14 @@ class Outbox:
         "unsent_parts",
     )
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, identities: tuple[Id, ...]) -> None:
         self.transport = transport
+        self.identities = identities
+        """Who its client is: that decides which events it is told of."""
+        self.feeds: list[tuple[EventFeed, int]] = []
+        """Where events wait for it, and from which place on."""
+        self.notified = 0
+        """The number of the last event that it has taken."""
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
@@ -126,6 +162,8 @@ class Outbox:
 
     def write(self, data: bytes, replies: int = 0) -> None:
         """Add bytes to what is to be sent, with so many replies, unless it is all over."""
+        if self.feeds:
+            self.catch_up()
         self.sent_count += replies
         if not self.held:
             self.write_ahead(data)
@@ -148,14 +186,45 @@ class Outbox:
         Behind those, events may wait that led to this state: then it is not told, or the client
         would believe that it has heard of them.
         """
+        self.catch_up()
         self.write_ahead(encode_reply(xid, 0 if self.held else zxid, 0))
+
+    def notify(self, event: WatchEvent) -> None:
+        """Write an event if its client may read the znode; once, though several watches hear it."""
+        if event.number > self.notified:
+            self.notified = event.number
+            if may_read(event.acl, self.identities):
+                self.write(event.frame)
+
+    def follow(self, feed: EventFeed) -> None:
+        """What is added to a feed from now on is for this connection, too."""
+        if not self.close_when_sent:
+            self.feeds.append((feed, len(feed.events)))
+
+    def catch_up(self) -> int:
+        """Write the events that wait in feeds; return how many there were."""
+        if not self.feeds:
+            return 0
+        feeds, self.feeds = self.feeds, []
+        events: list[WatchEvent] = []
+        for feed, place in feeds:
+            events += feed.events[place:]
+            feed.caught_up.append(self)
+        if len(feeds) > 1:
+            events.sort(key=_NUMBER)
+        for event in events:
+            self.notify(event)
+        return len(events)
 
     def deliver(self, event: int, path: bytes, zxid: int) -> None:
         """Send an event that setWatches makes up for; its reply may still be being built."""
+        if not self.held:
+            self.catch_up()
         self.write_ahead(encode_notification(event, path, zxid))
 
     def hold(self, reply: SlicedReply) -> None:
         """Let all that is written from now on wait for a reply that is being built."""
+        self.catch_up()
         self.held.append(reply)
 
     def _write_behind(self, data: bytes) -> None:
@@ -244,6 +313,7 @@ class Outbox:
 
     def drop_output(self) -> None:
         """Forget what was to be sent, and the replies that are being built."""
+        self.feeds.clear()
         self.outbox.clear()
         self.outbox_bytes = 0
         for item in self.held:

@@ -15,7 +15,8 @@ Rules:
    without one, see `divergence`.
 5. A round that has taken `busy_ms` leaves the other committed entries to the next one, so that
    clients and peers are served in between. Meanwhile the replica is behind: it proposes nothing,
-   and its driver writes nothing to the log, so it takes on no more than it can apply.
+   and its driver writes nothing to the log, so it takes on no more than it can apply. So it
+   is while too many events wait for their watchers: see `fan_out`.
 """
 
 from collections import deque
@@ -420,7 +421,7 @@ class Replica:
     def _apply_some(self) -> None:
         """Apply what this round has time for (rule 5); all in the first, which serves nobody."""
         unapplied = self._unapplied
-        while unapplied:
+        while unapplied and not self.clients.back_pressure.fan_out.is_behind:
             if self._has_applied and self._driver.now_ms() - self.now_ms >= self.settings.busy_ms:
                 break
             self._has_applied = self._has_started

@@ -3,7 +3,7 @@
 Rules (the first four are ZooKeeper's)
 
 1. A watch belongs to a watcher, which is one connection, and dies with it.
-2. One trigger gives a watcher one event, however many watches it has there.
+2. One trigger gives a watcher one event, however many of the groups that hear it hold the watcher.
 3. Data and child watches are consumed by a trigger, delivered or not; the others stay.
 4. A deletion triggers data and child watches alike; a recursive watch hears of no child list.
 5. All watches of one watcher have a budget in bytes: nothing a client sends grows for ever. The
@@ -13,7 +13,7 @@ Rules (the first four are ZooKeeper's)
 """
 
 from collections import deque
-from collections.abc import Collection, Hashable, Iterator
+from collections.abc import Hashable, Iterator
 from enum import IntFlag
 from typing import Final, TypeVar
 
@@ -65,9 +65,13 @@ SWEEP_BYTES: Final = 256 << 10
 """Of dropped watches, so much is swept out in one slice: a millisecond or two."""
 _AT_ONCE_BYTES: Final = 4 << 10
 """A watcher with no more is swept out when it is dropped."""
+FEW_WATCHERS: Final = 8
+"""More watchers of one path are looked up once, and then remembered as a group."""
 _SHARDS: Final = 1024
 """A dictionary stands still whenever it grows: one of all paths would for a third of a second."""
 _SLASH: Final = ord("/")
+_BELOW: Final = 0
+"""In the place of an event on a path: any event below it."""
 
 Key = TypeVar("Key")
 Value = TypeVar("Value")
@@ -130,6 +134,15 @@ class _Watches:
         self.spent_bytes = 0
 
 
+class WatcherGroup:
+    """Who hears an event by the watches on one path, in the order in which they came."""
+
+    def __init__(self, watchers: list[Hashable], *, is_large: bool) -> None:
+        self.watchers = watchers
+        self.is_large = is_large
+        """Whether the path has more watchers than `WatchTable.few_watchers`."""
+
+
 def _cost(path: bytes, kinds: int) -> int:
     """Return what watches on one path count for; a recursive one stands in two indexes."""
     if not kinds:
@@ -145,6 +158,7 @@ class WatchTable:
         """How many pairs of a path and a watcher there are."""
         self.spent_bytes = 0
         """What they count for."""
+        self.few_watchers = FEW_WATCHERS
         self._budget_bytes = budget_bytes
         self._by_watcher: dict[Hashable, _Watches] = {}
         self._by_number: dict[int, _Watches] = {}
@@ -154,6 +168,8 @@ class WatchTable:
         self._recursive_lengths: dict[int, int] = {}
         """How many recursive watches are on paths of each length."""
         self._dropped: deque[_Watches] = deque()
+        self._groups: dict[bytes, dict[int, WatcherGroup]] = {}
+        """By path and event, where there are many watchers; until a watch there changes."""
 
     @property
     def path_count(self) -> int:
@@ -204,6 +220,8 @@ class WatchTable:
             self.sweep(more_bytes)
         if not own.kinds:
             self._by_watcher[watcher] = self._by_number[own.number] = own
+        if self._groups:
+            self._groups.pop(path, None)
         own.kinds[path] = wanted
         own.spent_bytes += more_bytes
         self.spent_bytes += more_bytes
@@ -235,6 +253,7 @@ class WatchTable:
         self.count -= len(own.kinds)
         self.spent_bytes -= own.spent_bytes
         own.watcher = None
+        self._groups.clear()
         self._dropped.appendleft(own)
         if own.spent_bytes <= _AT_ONCE_BYTES:
             self.sweep(own.spent_bytes)
@@ -249,22 +268,37 @@ class WatchTable:
             if not own.kinds:
                 self._dropped.popleft()
 
-    def trigger(self, event: int, path: bytes) -> Collection[Hashable]:
-        """Return who is to be told of this event, each once, and consume one-shot watches."""
-        if not self.count:
-            return ()
-        told: dict[Hashable, None] = {}
-        for own in self._living(self._all, path):
-            heard = own.kinds[path] & _HEARD_BY[event]
-            if heard:
-                told[own.watcher] = None
-                if heard & _ONE_SHOT:
-                    self._take_away(own, path, heard & _ONE_SHOT)
+    def trigger(self, event: int, path: bytes) -> list[WatcherGroup]:
+        """Return who is to be told of this event, and consume one-shot watches.
+
+        Many watchers of a path are the same object each time, while no watch there changes.
+        """
+        groups: list[WatcherGroup] = []
+        self._hear(event, path, groups)
         if self._recursive_lengths and event != _CHILDREN_CHANGED and path != ROOT:
             for length in self._lengths_above(path):
-                for own in self._living(self._recursive, path[:length]):
-                    told[own.watcher] = None
-        return told
+                self._hear(_BELOW, path[:length], groups)
+        return groups
+
+    def _hear(self, event: int, path: bytes, groups: list[WatcherGroup]) -> None:
+        """Add the group that hears an event by its watches on a path, unless it is empty."""
+        known = self._groups.get(path) if self._groups else None
+        group = None if known is None else known.get(event)
+        if group is None:
+            living = self._living(self._recursive if event == _BELOW else self._all, path)
+            if not living:
+                return
+            group = WatcherGroup([], is_large=len(living) > self.few_watchers)
+            if group.is_large:  # forgotten again if a watch is consumed
+                self._groups.setdefault(path, {})[event] = group
+            kinds = _RECURSIVE if event == _BELOW else _HEARD_BY[event]
+            for own in living:
+                if heard := own.kinds[path] & kinds:
+                    group.watchers.append(own.watcher)
+                    if heard & _ONE_SHOT:
+                        self._take_away(own, path, heard & _ONE_SHOT)
+        if group.watchers:
+            groups.append(group)
 
     def _lengths_above(self, path: bytes) -> list[int]:
         """Return the lengths of the ancestors that may have a recursive watch, longest first.
@@ -293,6 +327,8 @@ class WatchTable:
 
     def _take_away(self, own: _Watches, path: bytes, named: int) -> None:
         """Remove some kinds of a watcher's watches on a path."""
+        if self._groups:
+            self._groups.pop(path, None)
         kinds = own.kinds[path]
         left = kinds & ~named
         freed_bytes = _cost(path, kinds) - _cost(path, left)

@@ -174,7 +174,8 @@ class Fan(RecordingAudience):
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         super().changed(event, path, zxid, acl)
-        for watcher in self.server.machine.watches.trigger(event, path):
+        groups = self.server.machine.watches.trigger(event, path)
+        for watcher in dict.fromkeys(each for group in groups for each in group.watchers):
             if may_read(acl, watcher.caller.identities):
                 watcher.deliver(event, path, zxid)
 

@@ -20,6 +20,11 @@ HEARD = {
 }
 
 
+def told(table: WatchTable, event: int, path: bytes) -> list:
+    groups = table.trigger(event, path)
+    return list(dict.fromkeys(watcher for group in groups for watcher in group.watchers))
+
+
 def test_one_trigger_tells_each_watcher_once_in_the_order_they_came():
     table = WatchTable()
     for watch in WatchKind:
@@ -27,7 +32,7 @@ def test_one_trigger_tells_each_watcher_once_in_the_order_they_came():
     table.add("w", b"/", WatchKind.RECURSIVE)
     for watcher in "cab":
         table.add(watcher, b"/a", WatchKind.DATA)
-    assert list(table.trigger(DELETED, b"/a")) == ["w", "c", "a", "b"]
+    assert told(table, DELETED, b"/a") == ["w", "c", "a", "b"]
     assert not table.contains("w", b"/a", WatcherType.DATA)
     assert not table.contains("w", b"/a", WatcherType.CHILDREN)
     assert table.contains("w", b"/a", WatcherType.PERSISTENT)
@@ -79,7 +84,7 @@ def test_random_watches_are_heard_as_a_plain_list_of_them_says(seed):
                 and event is not CHILDREN
                 and (path + b"/").startswith(e[1].rstrip(b"/") + b"/")
             }
-            assert set(table.trigger(event, path)) == {e[0] for e in here | above}
+            assert set(told(table, event, path)) == {e[0] for e in here | above}
             plain -= {e for e in here if e[2] in (WatchKind.DATA, WatchKind.CHILDREN)}
         held = {each[:2] for each in plain}
         assert {(watcher, path) for path, by in table.by_path() for watcher in by} == held
@@ -103,7 +108,7 @@ def test_a_dropped_watcher_hears_nothing_and_its_watches_are_swept_in_slices():
         table.sweep()
         assert before - table.path_count < 2000
     assert table.path_count == 1
-    assert list(table.trigger(CHANGED, b"/1")) == ["stays"]
+    assert told(table, CHANGED, b"/1") == ["stays"]
     assert table.spent_bytes == 0
 
 
@@ -137,4 +142,4 @@ def test_below_a_deep_path_recursive_watches_of_ancestors_alone_are_heard(others
         table.add("other", b"/" + b"o" * length, WatchKind.RECURSIVE)
     for watcher, path in (("root", b"/"), ("middle", deep[:3000]), ("no ancestor", deep[:3001])):
         table.add(watcher, path, WatchKind.RECURSIVE)
-    assert list(table.trigger(CREATED, deep)) == ["middle", "root"]
+    assert told(table, CREATED, deep) == ["middle", "root"]

@@ -1,0 +1,86 @@
+"""Events on their way to the clients that watch: a change may have thousands of them.
+
+Rules
+
+1. A few watchers get an event at once. For a larger group it is added to one feed, so applying a
+   write costs the same however many hear of it.
+2. A connection catches up with its feeds before anything else is written to it. So its client gets
+   the same bytes, in the same order, as if each event had been written at once.
+3. The other connections catch up in passes, a slice in each round, and are sent to then.
+4. When too much has gathered for the next pass, the replica applies no entry until that begins.
+"""
+
+from typing import Final
+
+from coord.replica.outbox import EventFeed, Outbox, WatchEvent
+from coord.state.watches import WatcherGroup
+from coord.wire.frames import encode_notification
+
+SLICE_EVENTS: Final = 10_000
+"""Written in one round: some milliseconds."""
+SOCKET_EVENTS: Final = 50
+"""To send to a connection takes as long as to write so many."""
+GATHERED_BYTES_MAX: Final = 64 << 20
+"""Of events, each once for every watcher: about a million. See rule 4."""
+WATCHERS_MIN: Final = 32
+"""A smaller group counts for so many there: no client gets more than 2 MiB in a pass."""
+
+
+class FanOut:
+    """The events that one replica has not written yet."""
+
+    def __init__(self) -> None:
+        self.is_due = False
+        """Whether `go_on` has something to do."""
+        self.is_behind = False
+        """See rule 4."""
+        self.slice_events = SLICE_EVENTS
+        self.gathered_bytes_max = GATHERED_BYTES_MAX
+        self._numbered = 0
+        self._feeds: dict[WatcherGroup, EventFeed] = {}
+        self._gathered_bytes = 0
+        self._this_pass: list[Outbox] = []
+        """The last one is next."""
+        self._next_pass: dict[Outbox, None] = {}
+
+    def tell(
+        self, groups: list[WatcherGroup], event: int, path: bytes, zxid: int, acl: bytes
+    ) -> None:
+        """Tell each watcher in these groups of a change, once, if the ACL lets it read."""
+        self._numbered += 1
+        told = WatchEvent(self._numbered, encode_notification(event, path, zxid), acl)
+        for group in groups:
+            if group.is_large:
+                self._add(group, told)
+                continue
+            for watcher in group.watchers:
+                assert isinstance(watcher, Outbox)
+                watcher.catch_up()
+                watcher.notify(told)
+
+    def _add(self, group: WatcherGroup, event: WatchEvent) -> None:
+        feed = self._feeds.get(group)
+        if feed is None:
+            feed = self._feeds[group] = EventFeed()
+            feed.caught_up = [each for each in group.watchers if isinstance(each, Outbox)]
+        for outbox in feed.caught_up:
+            outbox.follow(feed)
+            self._next_pass[outbox] = None
+        feed.caught_up.clear()
+        feed.events.append(event)
+        self._gathered_bytes += len(event.frame) * max(len(group.watchers), WATCHERS_MIN)
+        self.is_due = True
+        self.is_behind = self._gathered_bytes > self.gathered_bytes_max
+
+    def go_on(self) -> None:
+        """Let the next connections catch up (rule 3)."""
+        if not self._this_pass:
+            self._this_pass = list(self._next_pass)
+            self._this_pass.reverse()
+            self._next_pass, self._feeds = {}, {}
+            self._gathered_bytes, self.is_behind = 0, False
+        left = self.slice_events
+        while self._this_pass and left > 0:
+            count = self._this_pass.pop().catch_up()
+            left -= SOCKET_EVENTS + count if count else 1
+        self.is_due = bool(self._this_pass or self._next_pass)
