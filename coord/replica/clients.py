@@ -30,6 +30,7 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached
 from coord.operations.slices import Slices
 from coord.operations.table import KINDS, RequestKind, kind_of, takes_room, wants_owner
+from coord.replica.abandoned import LEFT_MANY, AbandonedSessions
 from coord.replica.admission import ATTACH, Admission, ReadOnly, RefusalLog
 from coord.replica.audit import Audit, entries
 from coord.replica.back_pressure import PORTION_BYTES, BackPressure
@@ -134,6 +135,7 @@ class Clients(Audience):
         self.back_pressure = BackPressure(origin, watches, self._take_parked, self.cut_off)
         self.long_requests = LongRequests(origin, self.cut_off)
         self.memory = MemoryBudget(self.connections, watches, self.cut_off)
+        self.abandoned = AbandonedSessions(self._is_abandoned)
         self.read_only = ReadOnly(self._answer, self._authenticate)
         self.admission = Admission(
             lease,
@@ -185,13 +187,15 @@ class Clients(Audience):
         self.received_count += connection.received_count
         self.sent_count += connection.sent_count
         self.connections.discard(connection)
-        self.admission.throttle.closed(host_of(connection.address))
+        host = host_of(connection.address)
+        self.admission.throttle.closed(host)
         self.back_pressure.waiting.pop(connection, None)
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault, self.now_ms)
         connection.let_go()
         if self.attached.get(connection.session_id) is connection:
             del self.attached[connection.session_id]
+            self.abandoned.add(connection.session_id, connection.attachment, host)
         closing = self._closing.get(connection.session_id)
         if closing is not None and closing[0].connection is connection:
             del self._closing[connection.session_id]
@@ -201,6 +205,15 @@ class Clients(Audience):
         self.read_only.forget(connection)
         self.admission.local.closed(connection)
         self._listings.closed(connection)
+
+    def _is_abandoned(self, session_id: int, attachment: int) -> bool:
+        """Whether a session lives that has had no connection since it had this attachment."""
+        if session_id in self.attached:
+            return False
+        session = self.machine.session(session_id)
+        if session is None:
+            return session_id in self.admission.local
+        return session.attachment == attachment
 
     def received(self, connection: Connection, data: bytes) -> None:
         """Bytes of a client have come."""
@@ -250,7 +263,9 @@ class Clients(Audience):
         if isinstance(event, Command):
             self.commands.append((connection, event.word))
         elif isinstance(event, ConnectRequest):
-            if self.admission.throttle.admits(event.session_id, self.now_ms):
+            if not (event.session_id or self.abandoned.admits(host_of(connection.address))):
+                self.cut_off(connection, LEFT_MANY)
+            elif self.admission.throttle.admits(event.session_id, self.now_ms):
                 self.admission.connect(connection, event, self.machine, self.now_ms)
             else:
                 self._turn_away(connection, TOO_MANY)
@@ -515,6 +530,7 @@ class Clients(Audience):
         self.admission.tick(self.machine, self.connections, self.now_ms)
         self._reconfig_replies.tick(self.now_ms)
         self.long_requests.tick(self.now_ms)
+        self.abandoned.tick()
         self.memory.grown(0)  # parked requests may have set watches
         for session in self.back_pressure.tick(self.now_ms):
             self.touched.add(session)
@@ -598,6 +614,7 @@ class Clients(Audience):
             self._audit(request, zxid, error, body)
         connection = request.connection
         if connection.close_when_sent:
+            self._settled_too_late(request, error, body)
             return
         if request.opcode == ATTACH:
             self._attached(connection, zxid, error, body)
@@ -614,6 +631,15 @@ class Clients(Audience):
             read = connection.next_read(zxid)
             if read is not None:
                 self._answer_next(connection, read, zxid)
+
+    def _settled_too_late(self, request: InFlightRequest, error: int, body: bytes) -> None:
+        """Its connection is gone, and may have left a session that begins only now."""
+        connection = request.connection
+        session_id, attachment = connection.session_id, connection.attachment
+        if request.opcode == ATTACH and body and not error:  # one that was withdrawn has no body
+            session = jute.decode(Attached, body)[0]
+            session_id, attachment = session.session_id, session.attachment
+        self.abandoned.add(session_id, attachment, host_of(connection.address))
 
     def _audit(self, request: InFlightRequest, zxid: int, error: int, body: bytes) -> None:
         """Tell what became of a request, if that is wanted."""

@@ -1,7 +1,10 @@
 """How many clients may connect, as with ZooKeeper's `connection_throttle_…`, `maxClientCnxns`."""
 
+import pytest
+
+from coord.replica.local_sessions import OFF, UPGRADE
 from coord.replica.throttle import Throttle
-from tests.replica.served import Served
+from tests.replica.served import Served, ServedClient
 
 KNOWN = 7
 
@@ -36,3 +39,47 @@ def test_who_has_to_try_again_is_closed_at_once(served: Served):
     assert second.is_cut
     assert second.received_frames() == []
     assert served.clients.refusal_log.count == 1
+
+
+def abandon(served: Served, how: str) -> ServedClient:
+    """Connect, and go without closing the session."""
+    client = served.client()
+    client.connect()
+    if how != "before the welcome":
+        served.commit()
+    if how == "upgrading":
+        client.create(f"/{served.machine.zxid}", flags=1)
+    if client.is_cut:
+        raise ConnectionRefusedError
+    served.clients.closed(client.connection)
+    served.commit()
+    return client
+
+
+@pytest.mark.parametrize("how", ["attached", "before the welcome", "local", "upgrading"])
+def test_a_host_that_leaves_many_sessions_behind_gets_no_more_and_others_do(served, how):
+    served.clients.abandoned.count_max = 10
+    if how in ("local", "upgrading"):
+        served.clients.admission.local.mode = UPGRADE
+    for _ in range(5):
+        abandon(served, how)
+    served.pass_time(10)
+    with pytest.raises(ConnectionRefusedError):
+        abandon(served, how)
+    assert "has left too many sessions behind" in served.warnings[0]
+    assert ServedClient(served, "10.0.0.2").attach().timeout_ms
+
+
+@pytest.mark.parametrize("how", ["resumed", "expired"])
+def test_a_session_that_was_left_counts_until_it_is_resumed_or_ends(served, how):
+    served.clients.abandoned.count_max = 2
+    served.clients.admission.local.mode = UPGRADE if how == "expired" else OFF
+    first = served.attached()
+    served.clients.closed(first.connection)
+    with pytest.raises(ConnectionRefusedError):
+        abandon(served, "attached")
+    if how == "resumed":
+        assert served.client().attach(first.session.session_id, first.session.password).timeout_ms
+    for _ in range(6):
+        served.pass_time(1000, is_led=True)
+    assert served.attached().session.timeout_ms
