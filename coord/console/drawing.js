@@ -66,13 +66,13 @@ export function identify(user, password) {
 export const heard = { tell: () => {}, miss: () => {} };
 
 // Ask the replica; fails after a while, so that a page sees when nobody answers.
-export async function ask(place, query = {}) {
+export async function ask(place, query = {}, withinMs = 5000) {
   const text = new URLSearchParams(query).toString();
   let answer, told;
   try {
     answer = await fetch(`/console/${place}${text && `?${text}`}`, {
       headers: credentials === null ? {} : { Authorization: credentials },
-      signal: AbortSignal.timeout(5000),
+      signal: AbortSignal.timeout(withinMs),
     });
     told = await answer.json();
   } catch {

@@ -19,7 +19,10 @@ FOUND_MAX: Final = 50
 LOOKED_AT_MAX: Final = 20_000
 """Znodes for one answer."""
 LISTED_MAX: Final = 2_000_000
-"""Names that are read of one znode's children: the browser waits 5 s for an answer."""
+"""Names that are read of one znode's children: that takes a second or two."""
+FINISHED_MAX: Final = 500_000
+"""Children of the znodes that one answer has left behind. Those of the znodes that it is still
+below do not count: the next answer would have to list them again."""
 ZNODES_AT_ONCE: Final = 100
 """In one step: each may have to be read from the disk."""
 NAMES_AT_ONCE: Final = 2_000
@@ -37,7 +40,7 @@ class TreeSearch:
         self._found: list[str] = []
         self._too_wide: list[str] = []
         self._end = b""
-        self._looked_at = self._passed_over = self._listed = self._closed = 0
+        self._looked_at = self._passed_over = self._listed = self._finished = self._closed = 0
 
     def answer(self) -> dict[str, Any]:
         """Return what was found, and what was not searched.
@@ -81,7 +84,7 @@ class TreeSearch:
         return (
             len(self._found) >= FOUND_MAX
             or self._looked_at >= LOOKED_AT_MAX
-            or self._listed >= LISTED_MAX // 4
+            or self._finished >= FINISHED_MAX
         )
 
     def _children(self, path: bytes) -> Generator[None, None, Iterator[bytes]]:
@@ -102,7 +105,11 @@ class TreeSearch:
             self._too_wide.append(text_of(path))
         are_leaves = count > NAMES_AT_ONCE and DataTree(store).descendants(path, record) == count
         names = yield from self._names(path, first, only_matches=are_leaves)
-        return (prefix + name for name in names)
+        return self._paths(prefix, names, count)
+
+    def _paths(self, prefix: bytes, names: list[bytes], count: int) -> Iterator[bytes]:
+        yield from (prefix + name for name in names)
+        self._finished += count
 
     def _names(
         self, path: bytes, first: bytes, *, only_matches: bool

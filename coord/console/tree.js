@@ -6,6 +6,7 @@ import { RefusedError, ask, bytes, count, duration, el, show } from "/console/dr
 export const title = "Tree";
 export const everyMs = 2000;
 
+const SEARCH_MS = 55000; // an answer may list millions of names; the replica gives up after 60 s
 const FORMS = ["JSON", "Text", "Hex"];
 let form = null; // chosen by the user; null: what fits the data
 let shownPath = null;
@@ -93,7 +94,7 @@ async function look(path, text, again) {
   again();
   while (search === mine && !mine.isOver) {
     try {
-      const told = await ask("search", { path, text, after: mine.after });
+      const told = await ask("search", { path, text, after: mine.after }, SEARCH_MS);
       mine.found.push(...told.found);
       mine.lookedAt += told.looked_at;
       mine.closed += told.closed;

@@ -54,6 +54,11 @@ def test_what_lies_below_the_last_child_is_found(anybody):
     assert (told["found"], told["too_wide"]) == (["/deep/n5999/Needle"], [])
 
 
+def test_an_answer_ends_after_a_wide_znode_and_not_as_it_enters_one(anybody, monkeypatch):
+    monkeypatch.setattr(search, "FINISHED_MAX", 1000)
+    assert [each["after"] for each in answers(anybody, "/", "none")] == ["/flat", "/secret", ""]
+
+
 def test_what_was_not_searched_is_told(anybody, monkeypatch):
     monkeypatch.setattr(search, "LISTED_MAX", 4000)
     told = answers(anybody, "/", "none")
