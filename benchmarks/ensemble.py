@@ -1,9 +1,9 @@
 """What an ensemble on loopback does: throughput, latency, processor time and log syncs.
 
-    python -m benchmarks ensemble --replicas 3 --against zookeeper --json out.json
+    python -m benchmarks ensemble --replicas 3 --against zookeeper etcd --json out.json
 
-Both ensembles stand from the beginning; after a warm-up the rounds alternate between them, so that
-what else the machine does meets both. Every figure is the median of the rounds.
+All ensembles stand from the beginning; after a warm-up the rounds alternate between them, so that
+what else the machine does meets each. Every figure is the median of the rounds.
 """
 
 import argparse
@@ -11,14 +11,14 @@ import json
 import statistics
 import sys
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import attrs
 
-from benchmarks import plot, workloads
-from benchmarks.load import Load, LoadSession, Measurement, Pipeline, close, pipeline
+from benchmarks import etcd, plot, workloads
+from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
 from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
 from coord.duration import seconds_of
@@ -39,8 +39,16 @@ SHAPES = {"1x1": (1, 1), "64x1": (64, 1), "8x100": (8, 100)}
 LOADS = ("set", "create", "get", "mixed")
 READ_PERCENT = {"set": 0, "get": 100, "mixed": 90}
 DELETING_DEPTH = 200
-# Where a server tells in mntr how often it has synced its log.
-SYNC_COUNTERS = {"coord": "zk_log_syncs", "zookeeper": "zk_cnt_fsynctime"}
+OTHERS = ("zookeeper", "etcd")
+# Where a server tells among its metrics how often it has synced its log.
+SYNC_COUNTERS = {
+    "coord": "zk_log_syncs",
+    "zookeeper": "zk_cnt_fsynctime",
+    "etcd": "etcd_disk_wal_fsync_duration_seconds_count",
+}
+
+Start = Callable[[], Sequence[LoadSource]]
+"""Lets clients send their first requests, and returns them."""
 
 
 @attrs.frozen
@@ -53,6 +61,11 @@ class Row:
     """Clients, spread over the replicas."""
     depth: int
     """Requests that each keeps in flight; with 1 it is a synchronous client."""
+
+    @property
+    def parents(self) -> list[bytes]:
+        """Below which path each client creates."""
+        return [b"/benchmark/c%03d" % n for n in range(self.connections)]
 
     def __str__(self) -> str:
         return f"{self.load} {self.connections}x{self.depth}"
@@ -83,11 +96,16 @@ def log_syncs(ensemble: ProcessEnsemble) -> int | None:
     return None if None in counts else sum(int(float(count or 0)) for count in counts)
 
 
-def connect(ensemble: ProcessEnsemble, count: int) -> list[LoadSession]:
-    """Open sessions, spread evenly over the replicas; a single one at a follower."""
+def addresses(ensemble: ProcessEnsemble, count: int) -> list[tuple[str, int]]:
+    """Spread clients evenly over the replicas; a single one is at a follower."""
     # Who leads is chance, and the way from there to a quorum is shorter.
     replicas = [*ensemble.followers(), ensemble.leader()]
-    return [LoadSession(ensemble.address(replicas[n % len(replicas)])) for n in range(count)]
+    return [ensemble.address(replicas[n % len(replicas)]) for n in range(count)]
+
+
+def connect(ensemble: ProcessEnsemble, count: int) -> list[LoadSession]:
+    """Open sessions, spread over the replicas."""
+    return [LoadSession(address) for address in addresses(ensemble, count)]
 
 
 def run_out(
@@ -100,41 +118,74 @@ def run_out(
 
 def prepare(ensemble: ProcessEnsemble) -> None:
     """Create the keys."""
+    if ensemble.kind == "etcd":
+        etcd.prepare(ensemble)
+        return
     connection = LoadSession(ensemble.address(ensemble.leader()))
     run_out([connection], [workloads.keys()])
     close([connection])
+
+
+@contextmanager
+def zookeeper_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
+    """A scope with clients of ZooKeeper's protocol; what they create is deleted in the end."""
+    connections = connect(ensemble, row.connections)
+    loads: list[Iterator[EncodedRequests]]
+    if row.load == "create":
+        run_out(connections, [workloads.parent(path) for path in row.parents])
+        loads = [workloads.creates(path) for path in row.parents]
+    else:
+        loads = [workloads.mixed(seed, READ_PERCENT[row.load]) for seed in range(row.connections)]
+    pipelines: list[LoadSource] = []
+
+    def start() -> Sequence[LoadSource]:
+        pipelines.extend(
+            pipeline(*pair, row.depth) for pair in zip(connections, loads, strict=True)
+        )
+        return pipelines
+
+    yield start
+    if row.load == "create":
+        pairs = zip(row.parents, pipelines, strict=True)
+        run_out(connections, [workloads.deletes(path, one.done) for path, one in pairs])
+    close(connections)
+
+
+@contextmanager
+def etcd_clients(ensemble: ProcessEnsemble, row: Row) -> Iterator[Start]:
+    """Likewise with clients of etcd."""
+    connections = [etcd.connect(address) for address in addresses(ensemble, row.connections)]
+    if row.load == "create":
+        loads = [etcd.creates(path) for path in row.parents]
+    else:
+        loads = [etcd.mixed(seed, READ_PERCENT[row.load]) for seed in range(row.connections)]
+
+    def start() -> Sequence[LoadSource]:
+        for connection, load in zip(connections, loads, strict=True):
+            connection.start(load, row.depth)
+        return connections
+
+    yield start
+    for connection in connections:
+        connection.socket.close()
+    etcd.tidy(ensemble)
 
 
 def measure(
     ensemble: ProcessEnsemble, row: Row, *, warm_up: float, seconds: float, pause_ms: float = 0.0
 ) -> Figures:
     """Run one load once; synchronous clients may pause before each request."""
-    connections = connect(ensemble, row.connections)
-    parents = [b"/benchmark/c%03d" % n for n in range(row.connections)]
-    loads: list[Iterator[EncodedRequests]]
-    if row.load == "create":
-        run_out(connections, [workloads.parent(path) for path in parents])
-        loads = [workloads.creates(path) for path in parents]
-    else:
-        percent = READ_PERCENT[row.load]
-        loads = [workloads.mixed(seed, percent) for seed in range(row.connections)]
-    pairs = zip(connections, loads, strict=True)
-    syncs, cpu = log_syncs(ensemble), [0.0, 0.0]
-    pipelines = [pipeline(connection, load, row.depth) for connection, load in pairs]
-    result = Load(pipelines, pause_ms / 1000 if row.depth == 1 else 0.0).run(
-        warm_up=warm_up,
-        seconds=seconds,
-        at_start=lambda: cpu.__setitem__(0, ensemble.cpu_seconds()),
-        at_end=lambda: cpu.__setitem__(1, ensemble.cpu_seconds()),
-    )
-    later = log_syncs(ensemble)
-    synced = None if syncs is None or later is None else (later - syncs) / (warm_up + seconds)
-    if row.load == "create":
-        counts = [one.done for one in pipelines]
-        run_out(
-            connections, [workloads.deletes(*pair) for pair in zip(parents, counts, strict=True)]
+    clients = etcd_clients if ensemble.kind == "etcd" else zookeeper_clients
+    with clients(ensemble, row) as start:
+        syncs, cpu = log_syncs(ensemble), [0.0, 0.0]
+        result = Load(start(), pause_ms / 1000 if row.depth == 1 else 0.0).run(
+            warm_up=warm_up,
+            seconds=seconds,
+            at_start=lambda: cpu.__setitem__(0, ensemble.cpu_seconds()),
+            at_end=lambda: cpu.__setitem__(1, ensemble.cpu_seconds()),
         )
-    close(connections)
+        later = log_syncs(ensemble)
+    synced = None if syncs is None or later is None else (later - syncs) / (warm_up + seconds)
     return figures(result, cpu[1] - cpu[0], synced)
 
 
@@ -193,11 +244,27 @@ def ratios(ours: Figures, theirs: Figures) -> dict[str, float]:
 
 
 def ratio_line(shown: dict[str, float]) -> str:
-    """Write the line below two lines of the table."""
+    """Write the line below that of the other servers."""
     return (
         f"{'':<14}{'ratio':<11}{shown['throughput']:>11.2f}{shown['p50_ms']:>9.2f}{shown['p99_ms']:>9.2f}"
         f"{shown['cpu_us']:>11.2f}"
     )
+
+
+def reported(row: Row, medians: dict[str, Figures]) -> dict[str, object]:
+    """Print a row, with the ratio of the first ensemble to each other one; return it for JSON."""
+    entry: dict[str, object] = {"row": str(row)}
+    ours = next(iter(medians.values()))
+    against = {}
+    for number, (kind, shown) in enumerate(medians.items()):
+        print(line(row, kind, shown), flush=True)
+        entry[kind] = attrs.asdict(shown)
+        if number:
+            against[kind] = ratios(ours, shown)
+            print(ratio_line(against[kind]), flush=True)
+    if against:
+        entry |= {"ratios": next(iter(against.values())), "ratios_to": against}
+    return entry
 
 
 def chosen(names: Iterable[str], words: Collection[str] | None) -> list[str]:
@@ -230,15 +297,7 @@ def run(
                 )
                 rounds[ensemble.kind].append(result)
         medians = {kind: median(results) for kind, results in rounds.items()}
-        entry: dict[str, object] = {"row": str(row)}
-        for kind, shown in medians.items():
-            print(line(row, kind, shown), flush=True)
-            entry[kind] = attrs.asdict(shown)
-        if len(medians) == 2:
-            ours, theirs = medians.values()
-            entry["ratios"] = ratios(ours, theirs)
-            print(ratio_line(ratios(ours, theirs)), flush=True)
-        table.append(entry)
+        table.append(reported(row, medians))
     return table
 
 
@@ -270,8 +329,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--replicas", type=int, default=3, metavar="N")
     parser.add_argument("--quorums", default="majority", metavar="TEXT")
-    parser.add_argument("--servers", choices=("coord", "zookeeper"), default="coord")
-    parser.add_argument("--against", choices=("zookeeper",), help="measure this one beside it")
+    parser.add_argument("--servers", choices=("coord", *OTHERS), default="coord")
+    parser.add_argument("--against", nargs="+", choices=OTHERS, help="measure these beside it")
     parser.add_argument(
         "--rows",
         nargs="+",
@@ -295,6 +354,11 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the table there")
     parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="also draw it there")
     options = parser.parse_args(arguments)
+    against = [kind for kind in OTHERS if kind in (options.against or ())]
+    options.kinds = [*dict.fromkeys([options.servers, *against])]
+    options.against = " ".join(against) or None
+    if options.disk_ms and "etcd" in options.kinds:
+        parser.error("--disk-ms cannot slow etcd: Go flushes without the C library")
     if options.plot and plot.MISSING:
         parser.error(plot.MISSING)
     for file in filter(None, (options.json, options.plot)):
@@ -309,9 +373,11 @@ def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> Process
         return CoordEnsemble(
             folder / kind, options.replicas, tick_ms=TICK_MS, quorums=options.quorums
         )
-    missing = zookeeper_missing()
+    missing = etcd.etcd_missing() if kind == "etcd" else zookeeper_missing()
     if missing:
         sys.exit(missing)
+    if kind == "etcd":
+        return etcd.EtcdEnsemble(folder / kind, options.replicas, tick_ms=TICK_MS)
     return ZooKeeperEnsemble(folder / kind, options.replicas, tick_ms=TICK_MS, jvm=JVM_BENCHMARK)
 
 
@@ -349,10 +415,9 @@ def title(options: argparse.Namespace) -> str:
 def main(arguments: Sequence[str]) -> int:
     """Run the benchmark."""
     options = parse(arguments)
-    kinds = dict.fromkeys([options.servers, *([options.against] if options.against else [])])
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.data)))
-        described = [ensemble_of(kind, folder, options) for kind in kinds]
+        described = [ensemble_of(kind, folder, options) for kind in options.kinds]
         try:
             ensembles = [stack.enter_context(standing(each, options)) for each in described]
         except NotCompiled as reason:

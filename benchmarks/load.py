@@ -16,6 +16,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from heapq import heappop, heappush
+from typing import Protocol
 
 import attrs
 
@@ -56,16 +57,36 @@ class Measurement:
         return float("nan")
 
 
+class LoadSource(Protocol):
+    """A connection that `Load` drives."""
+
+    socket: socket.socket
+    in_flight: int
+    done: int
+
+    def send(self) -> None:
+        """Send the next request."""
+
+    def turn(self, latencies: list[tuple[int, int]], *, sending: bool) -> None:
+        """Take what has arrived; send as many requests as were answered."""
+
+
+def open_socket(address: tuple[str, int]) -> socket.socket:
+    """Connect to a server."""
+    opened = socket.create_connection(address, timeout=SECONDS_WITHOUT_REPLY_MAX)
+    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    # The kernel keeps the time: with a timeout of its own Python polls before each call.
+    opened.settimeout(None)
+    limit = struct.pack("@ll", int(SECONDS_WITHOUT_REPLY_MAX), 0)
+    opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
+    return opened
+
+
 class LoadSession:
     """A session that keeps so many requests in flight."""
 
     def __init__(self, address: tuple[str, int]) -> None:
-        self.socket = socket.create_connection(address, timeout=SECONDS_WITHOUT_REPLY_MAX)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # The kernel keeps the time: with a timeout of its own Python polls before each call.
-        self.socket.settimeout(None)
-        limit = struct.pack("@ll", int(SECONDS_WITHOUT_REPLY_MAX), 0)
-        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
+        self.socket = open_socket(address)
         greeting = struct.pack(">iqiqi16s?", 0, 0, SESSION_TIMEOUT_MS, 0, 16, b"", 0)
         self.socket.sendall(struct.pack(">i", len(greeting)) + greeting)
         response = self.receive_frame()
@@ -332,9 +353,7 @@ class Load:
     do not all come together.
     """
 
-    def __init__(
-        self, pipelines: Sequence[Pipeline | Synchronous], mean_pause_s: float = 0.0
-    ) -> None:
+    def __init__(self, pipelines: Sequence[LoadSource], mean_pause_s: float = 0.0) -> None:
         self._pipelines = {pipeline.socket.fileno(): pipeline for pipeline in pipelines}
         self._mean_pause_s = mean_pause_s
         self._random = random.Random(1)
@@ -397,8 +416,10 @@ class Load:
             raise WrongReply(f"no reply within {SECONDS_WITHOUT_REPLY_MAX} s")
         at_once = sending and not self._mean_pause_s
         for descriptor, _ in ready:
-            self._pipelines[descriptor].turn(self._latencies, sending=at_once)
-            if self._mean_pause_s:
+            source = self._pipelines[descriptor]
+            done = source.done
+            source.turn(self._latencies, sending=at_once)
+            if self._mean_pause_s and source.done > done:  # else it was no reply, as gRPC's pings
                 until = time.perf_counter() + self._random.expovariate(1 / self._mean_pause_s)
                 heappush(self._pausing, (until, descriptor))
         while pausing and pausing[0][0] <= time.perf_counter():

@@ -26,6 +26,7 @@ PANELS = {
 STYLES: Mapping[str, Mapping[str, Any]] = {
     "coord": {"marker": "o", "color": "#0b6fa4"},
     "zookeeper": {"marker": "D", "color": "#c2571a"},
+    "etcd": {"marker": "s", "color": "#3b7d3b"},
 }
 WIDTH, HEAD, ROW = 13.0, 1.3, 0.34
 """Inches: the whole width, what stands above and below the rows, and each row."""
@@ -37,15 +38,17 @@ def short(value: float) -> str:
 
 
 def mark(axes: "Axes", place: int, values: Mapping[str, float]) -> None:
-    """Draw a point for each kind of server; the figures stand outside, at the left and right."""
+    """Draw a point for each kind of server; the figures stand at the right, left and above."""
     kinds = sorted(values, key=values.__getitem__)
     axes.plot([values[kinds[0]], values[kinds[-1]]], [place, place], color="#bbbbbb", zorder=1)
-    for kind, (offset, side) in zip(kinds[::-1], ((7, "left"), (-7, "right")), strict=False):
+    outer_first = [kinds[-1], *kinds[:-1]]
+    spots = ((7, 0), "left"), ((-7, 0), "right"), ((0, 8), "center")
+    for kind, (offset, side) in zip(outer_first, spots, strict=False):
         axes.scatter(values[kind], place, s=28, zorder=2, **STYLES[kind])
         axes.annotate(
             short(values[kind]),
             (values[kind], place),
-            (offset, 0),
+            offset,
             textcoords="offset points",
             ha=side,
             va="center",
@@ -80,5 +83,5 @@ def draw(table: Sequence[Mapping[str, Any]], title: str, file: Path) -> None:
             if kind in table[0]
         ]
         whole.suptitle(title, fontsize=11)
-        whole.legend(handles=points, loc="outside lower center", ncols=2, frameon=False)
+        whole.legend(handles=points, loc="outside lower center", ncols=3, frameon=False)
         whole.savefig(file, format="svg", metadata={"Date": None})

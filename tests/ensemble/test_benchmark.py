@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from benchmarks import client as of_the_client
-from benchmarks import floor, plot, workloads
+from benchmarks import etcd, floor, plot, workloads
 from benchmarks.ensemble import main
 from benchmarks.load import Load, LoadSession, Pipeline, WrongReply, pipeline
 from tests.ensemble.test_machine import needs_compiler
@@ -121,6 +121,41 @@ def test_a_short_run_of_the_benchmark_fills_its_table(tmp_path, capsys):
     assert "create 8x100" in capsys.readouterr().out
 
 
+needs_etcd = pytest.mark.skipif(etcd.etcd_missing() is not None, reason=str(etcd.etcd_missing()))
+
+
+@needs_etcd
+def test_etcd_is_measured_beside_coord(tmp_path):
+    output = tmp_path / "table.json"
+    times = ["--rounds", "1", "--seconds", "0.3", "--warm-up", "0.1", "--settle", "0"]
+    rows = ["--replicas", "1", "--rows", "create", "mixed", "8x100"]
+    assert main([*times, *rows, "--against", "etcd", "--json", str(output)]) == 0
+    told = json.loads(output.read_text())
+    assert told["options"]["against"] == "etcd"
+    assert [row["row"] for row in told["table"]] == ["create 8x100", "mixed 8x100"]
+    for row in told["table"]:
+        assert row["etcd"]["syncs"] > 0
+        assert row["ratios"] == row["ratios_to"]["etcd"]
+        assert row["ratios"]["throughput"] == row["coord"]["throughput"] / row["etcd"]["throughput"]
+
+
+@needs_etcd
+def test_what_etcd_refuses_or_does_not_find_ends_the_run(tmp_path):
+    create = next(etcd.creates(b"/p"))
+    no_key = etcd.put(0)._replace(message=b"")
+    with etcd.EtcdEnsemble(tmp_path, 1, tick_ms=0) as ensemble:
+        for right, wrong in (
+            ([create], create),
+            ([etcd.put(0), etcd.get(0)], etcd.get(1)),
+            ([], no_key),
+        ):
+            connection = etcd.connect(ensemble.address(1))
+            with connection.socket:
+                etcd.run_out(connection, right)
+                with pytest.raises(WrongReply):
+                    etcd.run_out(connection, [wrong])
+
+
 @needs_compiler
 def test_servers_on_a_slower_machine_take_longer(tmp_path, capsys):
     """A write needs a disk, and another replica: one way there, and one back."""
@@ -158,6 +193,7 @@ def test_what_cannot_be_measured_is_told_before_the_run(tmp_path, monkeypatch, c
     }
     refused |= {
         "--disk-ms=2": "`cc` is not installed",
+        "--against=etcd": "etcd-server is not installed",
         "--plot=table.svg": "[benchmarks]",
         f"--json={tmp_path}/gone/table.json": "there is no folder",
     }
@@ -171,8 +207,11 @@ def test_what_cannot_be_measured_is_told_before_the_run(tmp_path, monkeypatch, c
 def test_every_figure_stands_in_the_drawing(tmp_path):
     ours = {"throughput": 12345.6, "p50_ms": 1.234, "p99_ms": 5.0, "cpu_us": 150.0}
     theirs = {"throughput": 2345.6, "p50_ms": 2.345, "p99_ms": 5.0, "cpu_us": 250.0}
-    plot.draw([{"row": "set 1x1", "coord": ours, "zookeeper": theirs}], "a title", tmp_path / "svg")
+    third = {"throughput": 4567.0, "p50_ms": 3.0, "p99_ms": 7.0, "cpu_us": 350.0}
+    row = {"row": "set 1x1", "coord": ours, "zookeeper": theirs, "etcd": third}
+    plot.draw([row], "a title", tmp_path / "svg")
     written = [text.strip() for text in ElementTree.parse(tmp_path / "svg").getroot().itertext()]
     for word in ("a title", "set 1x1", "coord", "zookeeper", "12,346", "2,346", "1.23", "2.35"):
         assert word in written
+    assert {"etcd", "4,567", "350"} <= set(written)
     assert written.count("5") == 2  # equal ones are both there
