@@ -93,7 +93,7 @@ class Answers:
             except asyncio.CancelledError as error:
                 cancelled = error
                 if _requests() > requests:
-                    self._loop.call_later(standstill.PATIENCE_SECONDS, hurry)
+                    hurry()
                 continue
             if isinstance(answer, Visit):
                 answer.refuse()
@@ -239,7 +239,7 @@ class TaskScope(TaskBody, Enterable):
         value = await _wait(entered, self._block.give_up, self._ended)
         if (lost := loss_in(value, self.thread)) is not None:
             self.body.end(Error(Abandoned()))  # no body has run, so nothing of it is done
-            await self._ended.end(_requests(), self._block.life.cancel)
+            await self._ended.end(_requests(), self._hurry)
             raise lost
         wrapped = self.begin(value)
         held = value if isinstance(value, tuple) else (value,)
@@ -256,12 +256,15 @@ class TaskScope(TaskBody, Enterable):
         if self._task is None:
             return False  # it was left before, or never entered
         self.end(Value(None) if error is None else Error(error))
-        outcome = await self._ended.end(self._requests, self._block.life.cancel)
+        outcome = await self._ended.end(self._requests, self._hurry)
         if isinstance(outcome, Error) and not is_own(outcome, error):
             raise outcome.error
         if error is not None:
             error.__traceback__ = trace  # without its way through the thread
         return isinstance(outcome, Value)
+
+    def _hurry(self) -> None:
+        self.thread.later(standstill.PATIENCE_SECONDS, self._block.life.stop)
 
 
 class Asyncio(Flavour):

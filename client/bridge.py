@@ -30,6 +30,7 @@ from coord.client import Answer, Held, Lease, standstill
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
 from coord.client.recipes.lines import ASKER
 from coord.client.watches import Iteration
+from coord.clock import steady_trio
 from coord.frozen import define, frozen
 
 Result = TypeVar("Result")
@@ -73,6 +74,7 @@ class TrioThread:
 
         async def live() -> None:
             nonlocal is_running
+            steady_trio()
             async with trio.open_nursery() as nursery:
                 begun.put(Value(cls(trio.lowlevel.current_trio_token(), nursery)))
                 is_running = True
@@ -111,6 +113,15 @@ class TrioThread:
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
         """Start a task, in the context of who asks, so that what traces requests sees its own."""
         self.soon(context.run, self._nursery.start_soon, function)
+
+    def later(self, seconds: float, function: Callable[[], object]) -> None:
+        """Have a synchronous function called in the thread after so many seconds of its clock."""
+
+        async def call() -> None:
+            await trio.sleep(seconds)
+            function()
+
+        self.spawn(call, Context())
 
     def demand_another(self) -> None:
         """Raise RuntimeError in this very thread."""

@@ -76,11 +76,12 @@ from coord.client.recipes.work_queue import (
 )
 from coord.client.scopes import is_made_of, scope
 from coord.client.servers import open_any
-from coord.client.session import Clock, ExportedSession, Prove, Session, boottime
+from coord.client.session import Clock, ExportedSession, Prove, Session
 from coord.client.session_loop import ConnectSettings, SessionLoop
 from coord.client.typed import JSON, Codec, ConfigWatch, Typed
 from coord.client.watch_registry import WatchRegistry
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
+from coord.clock import boottime, steady_trio
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -791,6 +792,21 @@ async def connect(
     """
     refuse_odd_session(session)
     config = attrs.evolve(ClientConfig.of(hosts), **overrides)
+    async with running(config, instruments, session, open_stream, clock) as zk:
+        await zk._calls.loop.connected()  # noqa: SLF001
+        yield zk
+
+
+@scope
+async def running(
+    config: ClientConfig,
+    instruments: Iterable[Instrument] = (),
+    session: ExportedSession | None = None,
+    open_stream: OpenStream = open_any,
+    clock: Clock = boottime,
+) -> AsyncIterator[Client]:
+    """Run the tasks of a client while a block runs, which begins before there is a connection."""
+    steady_trio()
     uses_dns = open_stream is open_any
     if config.tls is not None:
         open_stream = encrypted(open_stream, config.tls)
@@ -813,7 +829,6 @@ async def connect(
             if config.follow_members:
                 background.start_soon(follow, calls, loop.follow_members)
             try:
-                await loop.connected()
                 yield Client(calls, background, janitor)
             except BaseException as raised:
                 error = raised

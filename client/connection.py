@@ -351,6 +351,11 @@ class SessionConnection:
         self.heard_at = trio.current_time()
         """When the server was last heard, by Trio's clock."""
 
+    @property
+    def stream(self) -> trio.abc.Stream:
+        """What leads to the server."""
+        return self._stream
+
     async def greet(self, request: ConnectRequest) -> ConnectResponse:
         """Make the greeting; return the server's."""
         await self._stream.send_all(self._wire.connect_frame(request))

@@ -20,7 +20,6 @@ while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
 """
 
 import math
-import time
 from collections import Counter
 from collections.abc import Callable
 from typing import Literal, Protocol
@@ -29,6 +28,7 @@ import attrs
 import trio
 
 from coord.client.standstill import Lookout
+from coord.clock import boottime as boottime
 from coord.frozen import define, frozen
 
 Prove = Literal["ping", "sync"]
@@ -54,14 +54,6 @@ MARGIN = 0.05
 
 UNHEARD = {"ping": 0.0, "sync": 1 / 3}
 """Share of the timeout for which the leader may not yet have heard what a reply proves."""
-
-
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
-
-def boottime() -> float:
-    """Return the seconds since boot, those asleep included where the system counts them."""
-    return time.clock_gettime(_CLOCK)
 
 
 @define

@@ -117,6 +117,7 @@ class SessionLoop:
         self.is_ending = False
         """Whether the end has begun: nothing can be held any more."""
         self._connection: SessionConnection | None = None
+        self._was_connected = False
         self._refusal: Exception | None = None
         """Why no more requests are taken; those that wait already go on."""
         self._failure: Exception | None = None
@@ -134,6 +135,12 @@ class SessionLoop:
     def why_away(self) -> str:
         """What keeps each server from serving us."""
         return self._servers.why
+
+    @property
+    def stream(self) -> trio.abc.Stream | None:
+        """That of the connection with the session; None while there is none."""
+        connection = self._connection
+        return connection.stream if connection and self.state is State.CONNECTED else None
 
     @property
     def zxid(self) -> int:
@@ -337,7 +344,7 @@ class SessionLoop:
                 and session in (None, connection.session)
             ):
                 return connection
-            if not is_there and not waits:
+            if not is_there and not waits and self._was_connected:
                 raise Away(f"there is no connection: {self.why_away}")
             waiting = waiting or Waiting(trio.current_time(), requests, session)
             self._waiting[waiting] = None
@@ -416,7 +423,9 @@ class SessionLoop:
         with trio.move_on_after(math.inf if seconds is None else seconds):
             await self.room()
             return
-        raise Away(f"no connection within {seconds:g} s: {self.why_away}")
+        away = Away(f"no connection within {seconds:g} s: {self.why_away}")
+        self._fail(away)  # for the requests of a shared client, which wait already
+        raise copy(away)
 
     async def attached(self) -> Session:
         """Return the present session once there is a connection with it, and it is all ours."""
@@ -604,7 +613,7 @@ class SessionLoop:
             if identity.scheme != SASL:
                 posted = connection.post_auth(identity.scheme, identity.credential)
                 posted.then = self._check_credential
-        self._connection = connection
+        self._connection, self._was_connected = connection, True
         self.since = trio.current_time()
         self._tell_state()
         self._wake()

@@ -9,24 +9,28 @@ named as well.
 """
 
 import logging
+import os
 import sys
 import threading
-import time
 import traceback
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cache
 from itertools import takewhile
 from pathlib import Path
 
 import trio
 
+from coord.clock import monotonic
+
 PATIENCE_SECONDS = 1.0
 """How long Trio may stand still, and a body go on; who looks does so as often."""
 
-_STDLIB = str(Path(threading.__file__).parent)
-_LOOPS = (str(Path(trio.__file__).parent), str(Path(_STDLIB, "asyncio")))
+_STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
+_LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 """Where the code is that runs tasks."""
-_INSTALLED = ("site-packages", "dist-packages")
-_CLIENT = str(Path(__file__).parent)
+_INSTALLED = {"site-packages", "dist-packages"}
+_CLIENT = f"{Path(__file__).parent}{os.sep}"
 _PATIENT = (str(Path(_CLIENT, "bridge.py")), str(Path(_CLIENT, "recipes", "leftovers.py")))
 """What is shielded here: the wait for a body that runs elsewhere, and for what is given back."""
 
@@ -59,13 +63,36 @@ def _line_in(stack: Iterable[traceback.FrameSummary]) -> str | None:
     for each in stack:
         if each.filename.startswith((_CLIENT, *_LOOPS)):
             continue
-        if set(Path(each.filename).parts) & set(_INSTALLED):
+        if _is_installed(each.filename):
             installed.append(each)
-        elif not each.filename.startswith(_STDLIB):
+        elif not each.filename.startswith((_STDLIB, "<frozen ", "<attrs ")):
             own.append(each)
     for found in (*own[:1], *installed[:1]):
         return f"{found.filename}, line {found.lineno}, in {found.name}: {found.line}"
     return None
+
+
+@cache
+def _is_installed(file: str) -> bool:
+    """Whether a file belongs to a library: `pip --target`, pex and Bazel put those anywhere."""
+    path = Path(file)
+    return not _INSTALLED.isdisjoint(path.parts) or any(
+        each.name in _installed_in(each.parent) for each in (path, *path.parents)
+    )
+
+
+@cache
+def _installed_in(folder: Path) -> set[str]:
+    """Return the names of the packages and modules that an installer has put into a folder."""
+    names: set[str] = set()
+    with suppress(OSError):
+        for info in folder.glob("*.dist-info"):
+            try:
+                lines = (info / "RECORD").read_text("utf-8", "replace").splitlines()
+            except OSError:  # reproducible builds drop it
+                lines = [info.name.partition("-")[0].lower()]
+            names |= {line.partition(",")[0].partition("/")[0] for line in lines}
+    return names
 
 
 def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]) -> None:
@@ -131,9 +158,9 @@ class Lookout(trio.abc.Instrument):
         self._over.set()
 
     def _look(self) -> None:
-        looked, turns = time.monotonic(), -1
+        looked, turns = monotonic(), -1
         while not self._over.wait(PATIENCE_SECONDS):
-            before, looked = looked, time.monotonic()
+            before, looked = looked, monotonic()
             has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process stood still
             stands = self._is_needed and not self._is_idle and turns == self._turns
             turns = self._turns

@@ -9,7 +9,6 @@ So from the moment the clients' thread is asked for something, whatever is raise
 
 import re
 import threading
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
@@ -35,6 +34,7 @@ from coord.client.bridge import (
 )
 from coord.client.remote import Flavour, Remote
 from coord.client.scopes import Enterable
+from coord.clock import monotonic
 
 LOOK_SECONDS = 1.0
 """How often a thread that waits looks whether it was interrupted."""
@@ -66,7 +66,7 @@ def fail_after(seconds: float) -> Iterator[None]:
 
     What was waited for is given up, and leaves nothing behind. Only calls of this library end so.
     """
-    before, deadline = _deadline.get(), time.monotonic() + seconds
+    before, deadline = _deadline.get(), monotonic() + seconds
     _deadline.set(deadline if before is None else min(before, deadline))
     try:
         yield
@@ -94,7 +94,7 @@ is_process_over = False
 def seconds_left() -> float | None:
     """Return for how long the caller still waits; None: for as long as it takes."""
     deadline = _deadline.get()
-    return None if deadline is None else max(0.0, deadline - time.monotonic())
+    return None if deadline is None else max(0.0, deadline - monotonic())
 
 
 class ThreadBody:

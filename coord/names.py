@@ -15,12 +15,13 @@ import ipaddress
 import os
 import socket
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
 import trio
+
+from coord.clock import monotonic
 
 FRESH_S: Final = 0.1
 """How long a look-up is waited for, from its start, when the name has addresses from before."""
@@ -42,7 +43,7 @@ class _LookUp:
     def __init__(self, name: str) -> None:
         self.name = name
         self.is_over = False
-        self._begun = time.monotonic()
+        self._begun = monotonic()
         self._fault: Exception = socket.gaierror(socket.EAI_AGAIN, "no name server answers")
         self._waiting: set[Callable[[], object]] = set()
 
@@ -65,7 +66,7 @@ class _LookUp:
         """Have `wake` called at the end, from any thread; yield the seconds to wait for that."""
         self._waiting.add(wake)
         try:
-            left_s = self._begun + FRESH_S - time.monotonic() if self.name in _last else FIRST_S
+            left_s = self._begun + FRESH_S - monotonic() if self.name in _last else FIRST_S
             yield 0 if self.is_over else max(0, left_s)
         finally:
             self._waiting.discard(wake)

@@ -6,12 +6,13 @@ password, of one in DER and of a file that was cut off it says "PEM lib", and no
 
 import math
 import ssl
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
+
+from coord.clock import monotonic
 
 _KEY: Final = b" PRIVATE KEY-----"
 _ENCRYPTED: Final = b"ENCRYPTED"
@@ -82,7 +83,7 @@ class Renewed(Generic[Made]):
         files: Sequence[Path | None],
         make: Callable[[], Made],
         warn: Callable[[str], None],
-        now_s: Callable[[], float] = time.monotonic,
+        now_s: Callable[[], float] = monotonic,
     ) -> None:
         """`make` raises ValueError where it cannot, and so does this."""
         self._files = files

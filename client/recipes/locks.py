@@ -64,6 +64,7 @@ from coord.client.standstill import watch_end
 from coord.client.transactions import Guard, Transaction
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
+from coord.clock import time_of_day
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
@@ -845,7 +846,8 @@ class Contending:
 
         now: with a time zone; None: this machine's clock.
         """
-        return ((now or datetime.datetime.now(datetime.UTC)) - self.since).total_seconds()
+        now = now or datetime.datetime.fromtimestamp(time_of_day(), datetime.UTC)
+        return (now - self.since).total_seconds()
 
 
 @frozen

@@ -21,6 +21,7 @@ from coord.client.testing.loop import Loop
 from coord.client.testing.mishaps import Kind, Mishap, Mishaps
 from coord.client.testing.network import Network, Party
 from coord.client.testing.process import Founding, Process
+from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.quorums import parse
 from coord.state.genesis import FORMAT_LEVEL, Settings
@@ -405,6 +406,7 @@ async def ensemble(
     if not 1 <= replicas <= REPLICAS_MAX:
         raise ValueError(f"an ensemble has 1 to {REPLICAS_MAX} replicas, not {replicas}")
     parse(quorums, range(1, replicas + 1))
+    steady_trio()
     error: BaseException | None = None
     with decided_by(seed) as chance:
         servers = Ensemble(replicas, chance, latency, quorums)

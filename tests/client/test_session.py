@@ -8,8 +8,7 @@ import attrs
 import pytest
 import trio.testing
 
-from coord import client
-from coord.client import session as module
+from coord import client, clock
 from coord.client.session import DRIFT, MARGIN, Proofs, Prove, Session, Watchdog, boottime
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
@@ -133,7 +132,7 @@ def test_the_deadline_counts_from_the_latest_answered_request():
 def test_the_clock_runs_on_while_the_machine_sleeps():
     """Elsewhere it stands still, and a lock that another one has by now counts as held."""
     assert inspect.signature(client.connect).parameters["clock"].default is boottime
-    assert module._CLOCK == time.CLOCK_BOOTTIME
+    assert clock._BOOT == time.CLOCK_BOOTTIME
     assert 0 < boottime() <= boottime()
 
 
