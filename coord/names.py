@@ -8,6 +8,8 @@ Rules
    failure like any other: a name server that has just started says that, too.
 3. A name has one look-up at a time, in a daemon thread. The system's resolver cannot be cancelled,
    and a look-up that hangs must neither pile up threads nor hold up the end of the process.
+4. A process may recall the addresses that an earlier one has found. A restart often comes with new
+   addresses, so the first look-up of such a name gets more time, RECALLED_S.
 """
 
 import contextlib
@@ -25,6 +27,8 @@ from coord.clock import monotonic
 
 FRESH_S: Final = 0.1
 """How long a look-up is waited for, from its start, when the name has addresses from before."""
+RECALLED_S: Final = 2.0
+"""The same when those are an earlier process's."""
 FIRST_S: Final = 30.0
 """The same when it has none. A resolver whose first server is dead asks the next one after 5 s, for
 each domain that it tries."""
@@ -43,7 +47,7 @@ class _LookUp:
     def __init__(self, name: str) -> None:
         self.name = name
         self.is_over = False
-        self._begun = monotonic()
+        self._fresh_until = monotonic() + (FRESH_S if name in _newest else RECALLED_S)
         self._fault: Exception = socket.gaierror(socket.EAI_AGAIN, "no name server answers")
         self._waiting: set[Callable[[], object]] = set()
 
@@ -66,7 +70,7 @@ class _LookUp:
         """Have `wake` called at the end, from any thread; yield the seconds to wait for that."""
         self._waiting.add(wake)
         try:
-            left_s = self._begun + FRESH_S - monotonic() if self.name in _last else FIRST_S
+            left_s = self._fresh_until - monotonic() if self.name in _last else FIRST_S
             yield 0 if self.is_over else max(0, left_s)
         finally:
             self._waiting.discard(wake)
@@ -139,6 +143,18 @@ def served_family(answers: Mapping[str, bool]) -> list[str]:
     """
     families = ([ip for ip in answers if (":" in ip) == is_six] for is_six in (False, True))
     return max(filter(None, families), key=lambda ips: sum(answers[ip] for ip in ips))
+
+
+def recall(addresses: Mapping[str, tuple[str, ...]]) -> None:
+    """Take these for the last addresses of names that have none yet (rule 4)."""
+    for name, ips in addresses.items():
+        if ips and all(map(_is_address, ips)):
+            _last.setdefault(name, ips)
+
+
+def in_use() -> dict[str, tuple[str, ...]]:
+    """Return the last addresses of the names that this process has asked for."""
+    return {name: _last[name] for name in _newest.copy() if name in _last}
 
 
 def forget() -> None:

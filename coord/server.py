@@ -53,6 +53,7 @@ from coord.storage.folder import give_to_owner
 from coord.storage.founding import rescue_last_disk
 from coord.storage.storage import Storage, way_out
 from coord.storage.write_ahead import UNDER_WAY_MAX
+from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chores
@@ -251,6 +252,7 @@ class Server:
             listeners.follow_members,
             self._disk_space.look,
             self._open_files.look,
+            AddressFile(self.config.data_dir).look,
             MemoryTrimmer().look,
             self.backups.look,
             LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone).look,

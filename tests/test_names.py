@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from coord import names
+from coord.tasks.address_file import ADDRESSES, stored_addresses
 
 
 class HeldResolver:
@@ -80,3 +81,20 @@ def test_a_first_look_up_that_hangs_ends_with_its_cause(dns, look_up, monkeypatc
     dns.answers.clear()
     with pytest.raises(socket.gaierror, match="no name server answers"):
         look_up("zk")
+
+
+def test_a_recalled_address_counts_only_without_an_answer(dns, monkeypatch):
+    monkeypatch.setattr(names, "FRESH_S", 0)
+    monkeypatch.setattr(names, "RECALLED_S", 60)
+    names.recall({"zk": ("10.0.0.9",), "gone": ("10.0.0.8",), "unused": ("10.0.0.7",)})
+    assert names.look_up_blocking("zk") == ("10.0.0.1",)
+    dns.means = None
+    assert names.look_up_blocking("gone") == ("10.0.0.8",)
+    assert names.in_use() == {"zk": ("10.0.0.1",), "gone": ("10.0.0.8",)}
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"zk": 1}', '{"zk": []}', '{"zk": "10.0.0.1"}', "\0ä"])
+def test_a_damaged_file_of_addresses_is_passed_over(tmp_path, text):
+    (tmp_path / ADDRESSES).write_text(text)
+    names.recall(stored_addresses(tmp_path))
+    assert not names.is_known("zk")

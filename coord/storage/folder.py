@@ -5,6 +5,7 @@ identity.json     format version and replica id; written before anything else
 log/              the durable log (`log.py`)
 tree.N/           a tree (`tree.py`); the log names the one that counts: see `storage.py`
 lost-disks.json   which voters have come with another disk than the one that counts
+.addresses.json   the last IP addresses of the members' names; a cache
 
 Nothing is written to a folder that holds something else, unless a volume brings that by itself.
 """

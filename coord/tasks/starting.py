@@ -11,6 +11,7 @@ import trio
 
 from coord import names
 from coord.config import Config
+from coord.tasks.address_file import stored_addresses
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import await_places
 from coord.tasks.tls import await_certificate
@@ -30,6 +31,7 @@ async def can_begin(
     """
 
     async def wait() -> bool:
+        names.recall(stored_addresses(config.data_dir))
         for place in (*config.places.values(), *(each.peer for each in config.replicas)):
             names.learn(place.host)  # side by side, for each may take seconds
         await await_places(config.places, warn)

@@ -266,6 +266,20 @@ def dns_back_late(site):
     wait_for(lambda: written == [0, 0], "writes", seconds=WITHIN_S)
 
 
+def restart_without_dns(site):
+    """As after a power cut: the name server comes up last."""
+    site.start_all()
+    files = [site.folder / str(number) / "data" / ".addresses.json" for number in site.ids]
+    wait_for(lambda: all(f.exists() and f.read_text().count("test") == 3 for f in files), "files")
+    site.dns_answers_after(None, None)
+    for replica in site.replicas.values():
+        replica.kill()
+    for number in site.ids:
+        site.start(number)
+    wait_for(lambda: all(site.figures(number) for number in site.ids), "all listen")
+    wait_for(site.all_serve, "all serve", seconds=WITHIN_S)
+
+
 def names_move_while_the_dns_is_slow(site):
     site.start_all()
     with site.writers() as write:
@@ -367,6 +381,7 @@ CASES = {
     "dns-slow-from-the-start": partial(beginning_with_a_bad_dns, delays_s=(3, 3)),
     "dns-half-dead-from-the-start": partial(beginning_with_a_bad_dns, delays_s=(None, 0)),
     "dns-back-late": dns_back_late,
+    "restart-without-dns": restart_without_dns,
     "names-move": names_move_while_the_dns_is_slow,
     "middle-forgets-with-observer": middles_forget,
     "middle-forgets-way-there-with-observer": partial(middles_forget, which=slice(0, None, 2)),

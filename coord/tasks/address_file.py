@@ -1,0 +1,49 @@
+"""Keeps the last addresses of names in the data folder: a replica may restart without the DNS.
+
+The file is a cache. A replica does without one that it cannot read or write.
+"""
+
+import json
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from coord import names
+from coord.storage.environment import whole_file
+
+ADDRESSES: Final = ".addresses.json"
+"""Hidden, so that a folder that holds nothing else counts as empty."""
+LOOK_EVERY_S: Final = 1.0
+
+
+def stored_addresses(folder: Path) -> dict[str, tuple[str, ...]]:
+    """Return what the file in this data folder holds."""
+    with suppress(OSError, ValueError, AttributeError, TypeError):
+        found = json.loads((folder / ADDRESSES).read_bytes())
+        return {name: tuple(map(str, ips)) for name, ips in found.items()}
+    return {}
+
+
+class AddressFile:
+    """Writes the file whenever a name has other addresses."""
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / ADDRESSES
+        self._written: dict[str, list[str]] = {}
+        self._writer = threading.Thread()
+
+    def look(self) -> float:
+        """A chore; a thread writes, so that the replica does not wait for the flush."""
+        # Sorted, for name servers rotate their answers.
+        now = {name: sorted(ips) for name, ips in names.in_use().items()}
+        if now != self._written and not self._writer.is_alive():
+            self._written = now
+            self._writer = threading.Thread(target=self._write, args=(now,), daemon=True)
+            with suppress(RuntimeError):  # the host gives this process no more threads
+                self._writer.start()
+        return LOOK_EVERY_S
+
+    def _write(self, addresses: dict[str, list[str]]) -> None:
+        with suppress(OSError), whole_file(self._path) as file:
+            file.write(json.dumps(addresses).encode())
