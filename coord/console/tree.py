@@ -12,7 +12,7 @@ import attrs
 
 from coord import jute
 from coord.console.answers import NotShownError
-from coord.operations.slices import SLICE_NAMES
+from coord.operations.queries import next_slice
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
@@ -104,8 +104,8 @@ class VisibleTree:
         """Return the names of the children in their order; of very many, some; whether all."""
         listing = self.store.listing(path)
         try:
-            names = listing.take(SLICE_NAMES)
-            return sorted(names), len(names) < SLICE_NAMES or not listing.take(1)
+            names = next_slice(listing)
+            return sorted(names), not listing.take(1)
         finally:
             listing.close()
 

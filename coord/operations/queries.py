@@ -21,10 +21,12 @@ from coord.operations.slices import (
     SLICE_PATHS,
     Slices,
     check_size,
+    descend,
     tally,
+    work_of,
 )
 from coord.state import record as znode
-from coord.state.paths import ROOT, child_of
+from coord.state.paths import ROOT
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
 from coord.state.sessions import path_in
 from coord.state.store import Listing
@@ -188,15 +190,14 @@ def _sliced_children(
 
 def _few_descendants(view: ReadView, path: bytes) -> int | None:
     """Look at all descendants of a node and return their number; None: they are too many."""
-    paths = [path]
-    for each in paths:
-        record = view.store.get(each)
-        assert record is not None, each
-        if children := znode.children_of(record):
-            if len(paths) + children > SLICE_PATHS:
+    count = work = 0
+    with closing(descend(view.store, path)) as found:
+        for each, record in found:
+            count += 1
+            work += work_of(len(each) + len(record))
+            if work + znode.children_of(record) > SLICE_PATHS:
                 return None
-            paths += [child_of(each, name) for name in view.store.children(each)]
-    return len(paths) - 1
+    return count - 1
 
 
 def _sliced_descendants(view: ReadView, path: bytes) -> Slices:

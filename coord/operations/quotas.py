@@ -29,10 +29,9 @@ from typing import Final
 
 from coord.operations.context import Context
 from coord.operations.layout import Fields
-from coord.operations.slices import tally, work_of
+from coord.operations.slices import descend, tally, work_of
 from coord.state import record as znode
 from coord.state.genesis import EIGHTH_RULES, QUOTA_PATH, THIRD_RULES
-from coord.state.paths import child_of
 from coord.state.rows import path_key
 from coord.state.store import Table
 from coord.state.tree import DataTree
@@ -133,13 +132,8 @@ def deleted(context: Context, path: bytes, size: int) -> None:
 
 def _limited(tree: DataTree) -> list[bytes]:
     """Return the paths that have limits."""
-    found, waiting = [], [QUOTA_PATH]
-    while waiting:
-        path = waiting.pop()
-        if path.endswith(LIMITS):
-            found.append(path[len(QUOTA_PATH) : -len(LIMITS)])
-        waiting += [child_of(path, name) for name in tree.store.children(path)]
-    return [path for path in found if path]
+    paths = [path for path, _ in descend(tree.store, QUOTA_PATH) if path.endswith(LIMITS)]
+    return [limited for path in paths if (limited := path[len(QUOTA_PATH) : -len(LIMITS)])]
 
 
 def _count_anew(context: Context, limited: bytes) -> None:
@@ -166,21 +160,15 @@ def _look_at_all(context: Context, limited: bytes, below: int) -> tuple[int, int
     store, most = context.tree.store, context.budget.counted
     is_bounded = context.settings.format_level >= EIGHTH_RULES
     nodes = size = 0
-    waiting = [limited]
-    while waiting:
-        path = waiting.pop()
-        record = store.get(path)
-        if record is None:
-            continue
-        children = znode.children_of(record)
-        context.counted += work_of(len(path) + len(record))
-        if is_bounded and context.counted + max(below - nodes, len(waiting) + children) > most:
-            context.counted = most
-            return None
-        nodes += 1
-        size += znode.data_length_of(record)
-        if children:
-            waiting += [child_of(path, name) for name in store.children(path)]
+    with closing(descend(store, limited)) as found:
+        for path, record in found:
+            context.counted += work_of(len(path) + len(record))
+            left = max(below - nodes, znode.children_of(record))
+            if is_bounded and context.counted + left > most:
+                context.counted = most
+                return None
+            nodes += 1
+            size += znode.data_length_of(record)
     return nodes, size
 
 

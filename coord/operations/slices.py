@@ -14,7 +14,8 @@ from contextlib import closing
 from typing import Any, Final
 
 from coord.frozen import frozen
-from coord.state.record import data_length_of
+from coord.state.paths import child_of
+from coord.state.record import children_of, data_length_of
 from coord.state.store import Store
 from coord.wire.errors import MarshallingError
 
@@ -61,6 +62,29 @@ UNBOUNDED: Final = Budget(1 << 62, 1 << 62, 1 << 62)
 def work_of(size: int) -> int:
     """Return for how many znodes one counts whose path and record have so many bytes."""
     return 1 + (size >> 14)
+
+
+def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+    """Go through the paths and records at and below a path, for who may stop at any of them.
+
+    It reads few names ahead: each may be as long as a request. Nothing changes until it is closed.
+    """
+    record = store.get(top)
+    if record is None:
+        return
+    yield top, record
+    parents = [top] if children_of(record) else []
+    while parents:
+        parent = parents.pop()
+        with closing(store.listing(parent)) as listing:
+            while names := listing.take(FEW_NAMES):
+                for name in names:
+                    path = child_of(parent, name)
+                    record = store.get(path)
+                    assert record is not None, path
+                    yield path, record
+                    if children_of(record):
+                        parents.append(path)
 
 
 def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, None]:

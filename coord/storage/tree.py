@@ -56,6 +56,7 @@ CHECKED_BYTES_MAX: Final = 4 << 20
 CACHE_BYTES: Final = 16 << 20
 """Hot records kept in memory, unless told otherwise."""
 
+_STEP_BYTES: Final = 16 << 10  # in a walk, a longer path is several steps
 _CHECKSUM_SPACE: Final = 4  # what stands before the key in the value of the PATH_KEY row
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
 _Rows = Iterator[tuple[bytes, bytes | None]]
@@ -229,6 +230,8 @@ class TreeStore(Store):
                     yield None
                     continue
                 each, stored = child
+                for _ in range(len(each) // _STEP_BYTES):
+                    yield None
                 yield None if each in newer or each in older else stored
                 if children_of(stored):
                     levels.append(stored_children(view, self._scrub, self._file, self._keys, each))

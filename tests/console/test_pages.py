@@ -171,3 +171,13 @@ def test_where_clients_must_show_who_they_are_so_must_who_reads_here():
     assert Visitor(shown).get("znode", path="/")[0] == 401
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 200
     assert Visitor(shown).get("ensemble")[0] == 200
+
+
+def test_of_children_with_very_long_names_a_page_lists_some():
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(ensemble.leader)
+    for number in range(40):
+        client.create(f"/{number:0200000}")
+        ensemble.run(20)
+    told = Visitor(console(ensemble, ensemble.leader)).told("znode", path="/")
+    assert (len(told["children"]), told["has_all"]) == (16, False)

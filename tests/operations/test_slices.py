@@ -1,5 +1,6 @@
 """No entry does much more than it names: the work is counted in calls of the store."""
 
+import tracemalloc
 from collections import Counter
 
 import attrs
@@ -321,6 +322,25 @@ def test_a_quota_far_down_is_counted_too():
     shell.run(f"create /zookeeper/quota{bottom}/zookeeper_stats")
     shell.count()
     assert shell.run(f"get /zookeeper/quota{bottom}/zookeeper_stats") == "count=31,bytes=31"
+
+
+@pytest.mark.parametrize("asked", ["quota", "descendants"])
+def test_a_walk_in_one_step_reads_few_long_names(asked):
+    shell, bottom = nested(COUNTED_DEPTH + 1)
+    shell.entry(f"create /zookeeper/quota{bottom[:end]}" for end in range(2, len(bottom) + 1, 2))
+    shell.budget = Budget(counted=SLICE_PATHS)
+    shell.restart()
+    shell.entry(f"create {bottom}/{n:0500000}" for n in range(100))
+    tracemalloc.start()
+    if asked == "quota":
+        shell.run(f"create /zookeeper/quota{bottom}/zookeeper_stats")
+    else:
+        opcode, request, _ = read("count", [bottom])
+        shell.connection(1).ask_bytes(opcode, jute.encode(request))
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak < 10 << 20
+    assert shell.descendants(bottom) == 100
 
 
 # Others.
