@@ -17,6 +17,9 @@ from coord.replica.origin import Origin
 
 SWEPT_AT_ONCE: Final = 200
 """Sessions that one entry names; those beyond its budget wait for the next one."""
+LAGGING_EVERY_MS: Final = 100
+"""Between two sweeps while the flush of the tree lags. At full speed they would fill the memory for
+changes, and then everybody's writes wait for the flush."""
 _NO_SESSION: Final = operation_head(0, 0, ())
 
 
@@ -26,12 +29,16 @@ class LongSteps:
     def __init__(self, origin: Origin) -> None:
         self._origin = origin
         self._counting: Counting | None = None
+        self._swept_ms = 0
         self._last_sweep = self._last_count = 0
         """The numbers of the newest writes of either kind, as the origin gave them."""
 
-    def sweep(self, machine: StateMachine) -> None:
+    def sweep(self, machine: StateMachine, now_ms: int) -> None:
         """Leader: propose the next sweeps, once those before are applied."""
-        if machine.ending and self._last_sweep < self._origin.first_pending:
+        if now_ms - self._swept_ms < LAGGING_EVERY_MS and machine.store.lags():
+            return
+        if self._last_sweep < self._origin.first_pending:
+            self._swept_ms = now_ms
             for session_id in islice(machine.ending, SWEPT_AT_ONCE):
                 self._last_sweep = self._propose(Internal.SWEEP, SweepRequest(session_id))
 

@@ -369,7 +369,7 @@ class Replica:
             self._note_leader()
             if not self._unapplied:
                 if self.machine.ending and self._leader == self.id:
-                    self._long_steps.sweep(self.machine)
+                    self._long_steps.sweep(self.machine, self.now_ms)
                 self.writes.go_on(self.now_ms, self.applied.index)
             self._ask_barrier()
             if self.clients.pending_changes.are_new:

@@ -63,6 +63,10 @@ class Store(ABC):
         """Whether a node does not exist; `parent` and `name`: before and behind its last `/`."""
         return self.get(path) is None
 
+    def lags(self) -> bool:
+        """Whether changes come faster than they are flushed: what can wait should."""
+        return False
+
     @abstractmethod
     def add(self, path: bytes, record: bytes) -> None:
         """Create a node that does not exist; its parent does, unless it is the root `/`."""

@@ -185,6 +185,10 @@ class TreeStore(Store):
             record = self._frozen_records.get(path, MISSING)
         return record is MISSING or record is None
 
+    def lags(self) -> bool:
+        """Whether half as much has changed during a flush as that flush holds."""
+        return self._frozen is not None and 2 * self._active.size > self._frozen.size
+
     def add(self, path: bytes, record: bytes) -> None:
         """Create a node that does not exist: the cache holds none of these."""
         self._active.add_node(path, record)

@@ -7,6 +7,7 @@ import pytest
 from coord import jute
 from coord.operations.slices import Budget
 from coord.replica.clients import TOUCHED_BYTES_MAX
+from coord.replica.long_steps import LAGGING_EVERY_MS
 from coord.state.record import data_of
 from coord.wire import requests as r
 from coord.wire.numbers import CreateFlag, OpCode
@@ -63,6 +64,18 @@ def test_a_small_session_that_ends_does_not_wait_for_a_large_one():
     ensemble.until(lambda: small.is_cut)
     assert machine.store.get(b"/lock") is None
     assert machine.ephemeral_count > MANY * 3 // 4
+
+
+def test_sweeps_slow_down_while_the_flush_of_the_tree_lags():
+    ensemble, owner = filled(3)
+    machine = ensemble[ensemble.leader].clients.machine
+    machine.store.lags = lambda: True
+    owner.send(OpCode.CLOSE_SESSION)
+    ensemble.run(5 * LAGGING_EVERY_MS)
+    assert 3 <= (MANY - SMALL.session - machine.ephemeral_count) // SMALL.entry <= 5
+    del machine.store.lags
+    ensemble.run(5 * LAGGING_EVERY_MS)
+    assert machine.ephemeral_count == 0
 
 
 def test_a_replica_that_gets_a_snapshot_midway_ends_as_the_others():

@@ -225,3 +225,14 @@ def test_a_subtree_is_that_of_its_first_step_wherever_its_records_lie(tree):
     flush_all(tree, 3)
     found += filter(None, records)
     assert sorted(STAT.unpack(each)[0] for each in found) == [0, 3, 5, 6, 10, 11, 20]
+
+
+def test_a_tree_lags_when_much_changes_during_a_flush(tree):
+    fill(tree, 100)
+    flush = begin_flush(tree, 1)
+    assert not tree.lags()
+    fill(tree, 60)
+    assert tree.lags()
+    flush.write()
+    tree.finish(flush)
+    assert not tree.lags()

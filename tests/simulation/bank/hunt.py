@@ -10,6 +10,7 @@ import attrs
 import pytest
 
 from coord.consensus.invariants import BrokenInvariant
+from coord.operations.slices import BUDGET
 from coord.quorums import parse
 from coord.replica.origin import OvertakenError
 from tests.simulation.bank import changes, disks, quorums, replicas
@@ -76,7 +77,7 @@ def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)
         for seed in seeds:
-            plan = draw_plan(seed, may_be_fast=False)
+            plan = attrs.evolve(draw_plan(seed, may_be_fast=False), budget=BUDGET, busy_ms=10)
             if bug in NEEDS and not NEEDS[bug](plan):
                 continue
             try:
