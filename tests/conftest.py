@@ -1,9 +1,12 @@
 """What holds for all tests: sources or compiled modules, and which process runs what."""
 
+import argparse
+import atexit
 import gc
 import importlib
 import os
 import random
+import shutil
 import sys
 import tempfile
 from collections.abc import Generator
@@ -16,6 +19,7 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
 from tests.pure import run_sources
+from tests.systems.stubs import LIKE, SYSTEMS, environment_like
 
 EXAMPLES = 10
 if not os.environ.get("COORD_TEST_COMPILED"):
@@ -47,7 +51,20 @@ def use_memory() -> None:
         os.environ["TMPDIR"] = tempfile.tempdir = str(MEMORY)
 
 
+def pretend() -> None:
+    """Follow `--like` here and in all that is started; pytest reads it after coord's import."""
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument("--like", choices=SYSTEMS)
+    if (system := parser.parse_known_args()[0].like) and LIKE not in os.environ:
+        folder = Path(tempfile.mkdtemp(prefix="coord-like-"))
+        folder.chmod(0o755)
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
+        os.environ.update(environment_like(system, folder))
+        importlib.import_module("tests.systems.hiding").hide(folder)
+
+
 use_memory()
+pretend()
 os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
 # Where the environment forbids bytecode, hundreds of processes would compile the same sources.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -59,6 +76,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--servers",
         choices=("coord", "zookeeper"),
         help="run the tests of the client against three real servers of this kind",
+    )
+    parser.addoption(
+        "--like", choices=SYSTEMS, help="hide from coord, in every process, what this system lacks"
     )
 
 

@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import NoReturn
@@ -146,6 +147,8 @@ class _Ensemble:
         port += PEER_PORT_OFFSET
         self._peers = [Address(host, number) for number in _ports(port, replicas)]
         self._processes: list[subprocess.Popen[bytes]] = []
+        self._guards = ExitStack()
+        """Without prctl each replica has a guardian, which ends it when this process is killed."""
         self.hosts = ",".join(map(str, self._clients))
         self.environment = os.environ | {"PYTHONPATH": _python_path()}
         """That of the replicas."""
@@ -167,13 +170,14 @@ class _Ensemble:
                 path.write_text(self._config(place + 1), encoding="utf-8")
             except OSError as error:
                 _refuse(f"cannot write {path}: {error.strerror}; name another folder with --data")
+            guard = None if _prctl else self._guards.enter_context(GuardianProcess())
             self._processes.append(
                 subprocess.Popen(
                     # -P: the coord that is installed, not sources in the present folder.
                     [sys.executable, "-P", "-m", "coord", "serve", *self._options, str(path)],
                     env=self.environment,
                     start_new_session=True,
-                    preexec_fn=_prepare_replica,
+                    preexec_fn=partial(_prepare_replica, guard),
                 )
             )
         deadline = time.monotonic() + SERVES_WITHIN_S
@@ -215,6 +219,7 @@ class _Ensemble:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
+        self._guards.close()
 
     def rotate_logs(self) -> None:
         """Let the replicas open their log anew: it is the file that this process writes to."""
@@ -276,10 +281,12 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
         child.signal(number)
 
 
-def _prepare_replica() -> None:
+def _prepare_replica(guard: GuardianProcess | None) -> None:
     """Let a replica, being started, end with this process, also when that is killed."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the replica takes it
-    if _prctl is not None:  # at once, for whoever starts the ensemble again wants its ports
+    if guard is not None:
+        guard.tell(os.getpid())
+    elif _prctl is not None:  # at once, for whoever starts the ensemble again wants its ports
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 

@@ -32,9 +32,11 @@ LOOK_S = 1.0
 
 
 def clock() -> float:
-    """Return the seconds since boot, by the clock of the client's own deadlines."""
-    if hasattr(time, "CLOCK_BOOTTIME"):
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    """Return the seconds since boot, those asleep included; all processes have the same."""
+    # On macOS CLOCK_MONOTONIC runs on in sleep, and `time.monotonic` does not. On Windows it does.
+    which = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+    if which is not None and hasattr(time, "clock_gettime"):
+        return float(time.clock_gettime(which))
     return time.monotonic()
 
 

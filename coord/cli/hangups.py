@@ -12,6 +12,7 @@ This module imports the standard library alone, so that it takes the signal earl
 """
 
 import errno
+import fcntl
 import logging
 import math
 import os
@@ -46,7 +47,8 @@ class Hangups:
         """When the leader of the terminal's session ended: the shell, as a rule."""
         self._is_ending = False
         self._pass_on: Callable[[], None] = lambda: None
-        self._woken, self._wake = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        self._woken, self._wake = os.pipe()
+        os.set_blocking(self._wake, False)
 
     def __enter__(self) -> Self:
         signal.signal(signal.SIGHUP, self._come)
@@ -83,13 +85,10 @@ class Hangups:
 
     def _wait(self) -> None:
         """Open the logs after each signal, and note when the shell ends."""
-        events = select.poll()
-        for each in (self._woken, self._session):
-            if each is not None:
-                events.register(each, select.POLLIN)
+        watched = [each for each in (self._woken, self._session) if each is not None]
         while True:
-            if self._session in dict(events.poll()):
-                events.unregister(self._session)
+            if self._session in select.select(watched, [], [])[0]:
+                watched = [self._woken]
                 self._left_s = time.monotonic()
                 if self._left_s < self._came_s + SAME_MOMENT_S:
                     os.kill(os.getpid(), signal.SIGHUP)  # that one was the shell's last word
@@ -127,10 +126,10 @@ def _has_terminal() -> bool:
 
 def _session_leader() -> int | None:
     """Return a descriptor that is readable once the session's leader has ended; Linux 5.3."""
-    try:
-        return os.pidfd_open(os.getsid(0))
-    except (AttributeError, OSError):
-        return None
+    with suppress(OSError):
+        if hasattr(os, "pidfd_open"):
+            return int(os.pidfd_open(os.getsid(0)))
+    return None
 
 
 def _file_name(descriptor: int) -> str:
@@ -138,6 +137,9 @@ def _file_name(descriptor: int) -> str:
     with suppress(OSError):
         found = os.fstat(descriptor)
         if stat.S_ISREG(found.st_mode) and found.st_nlink:
+            if hasattr(fcntl, "F_GETPATH"):  # macOS
+                name = fcntl.fcntl(descriptor, fcntl.F_GETPATH, bytes(1024))
+                return os.fsdecode(name.partition(b"\0")[0])
             return os.readlink(f"/proc/self/fd/{descriptor}")
     return ""
 

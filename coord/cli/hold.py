@@ -21,7 +21,6 @@ from coord.cli.console import NOT_YET, UNAVAILABLE
 from coord.cli.running import Child, Running, start_failure
 from coord.cli.servers import hosts_for_command
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
-from coord.client.session import boottime
 from coord.frozen import frozen
 
 GRACE_SHARE: Final = 0.1
@@ -134,7 +133,7 @@ class Holding(Running):
     async def _run(self, held: Held, guard: GuardianProcess, interval_s: float) -> None:
         """Run the command; leave nothing of it behind."""
         wanted = self._wanted
-        self._deadline = boottime() + held.seconds_left()
+        self._deadline = guardian.clock() + held.seconds_left()
         environment = {
             "COORD_HOSTS": hosts_for_command(wanted.hosts),
             f"{wanted.prefix}_PATH": wanted.path,
@@ -166,7 +165,7 @@ class Holding(Running):
         """Tell the guardian of each new deadline; without a guardian, end the command."""
         told = guard.tell(child.group)
         while told:
-            deadline = boottime() + held.seconds_left()
+            deadline = guardian.clock() + held.seconds_left()
             self._deadline = deadline
             told = guard.tell(deadline)
             await trio.sleep(interval_s)
@@ -176,9 +175,9 @@ class Holding(Running):
         """End what runs of the command, within the grace and before the deadline."""
         if not child.has_left_some:
             return
-        ends_at = min(self._deadline, boottime() + self._grace_s)
+        ends_at = min(self._deadline, guardian.clock() + self._grace_s)
         if guard.tell(f"end {ends_at}"):
-            with trio.move_on_after(max(0.0, ends_at - boottime())):
+            with trio.move_on_after(max(0.0, ends_at - guardian.clock())):
                 await self._until_nothing_is_left(child)
         child.signal(signal.SIGKILL)
         await child.wait()

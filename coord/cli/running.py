@@ -270,8 +270,11 @@ class Child:
     def _stopped_by(self) -> int:
         """Return which signal has stopped it since the last call; 0: none."""
         with suppress(ChildProcessError):
-            found = os.waitid(os.P_PID, self.group, os.WSTOPPED | os.WNOHANG)
-            return 0 if found is None else found.si_status
+            pid, status = os.waitpid(self.group, os.WUNTRACED | os.WNOHANG)  # macOS has no waitid
+            if pid and os.WIFSTOPPED(status):
+                return os.WSTOPSIG(status)
+            if pid:  # it has ended just now, and only this call is told how
+                self._process.returncode = os.waitstatus_to_exitcode(status)
         return 0
 
     def _stop(self, number: int) -> None:

@@ -46,6 +46,7 @@ from coord.storage.archive_files import (
     write_backup_receipt,
     write_log_receipt,
 )
+from coord.storage.device import flush_file
 from coord.storage.environment import FOLDER_MODE, sync_folder, whole_file
 from coord.storage.errors import StorageError
 from coord.storage.folder import give_to_owner
@@ -244,7 +245,7 @@ class ArchiveWriter:
         file = self._file or self._begin_log()
         file.write(b"".join(parts))
         file.flush()
-        os.fsync(file.fileno())
+        flush_file(file.fileno())
         self.position = position
         self.log_bytes += sum(map(len, parts))
         if file.tell() > FILE_BYTES:
@@ -313,7 +314,7 @@ class ArchiveWriter:
         path.chmod(0o600)
         self._file.write(MAGIC)
         self._file.flush()
-        os.fsync(self._file.fileno())
+        flush_file(self._file.fileno())
         sync_folder(self.folder)
         write_log_receipt(path, len(MAGIC))
         give_to_owner(self.folder)
@@ -337,7 +338,7 @@ class ArchiveWriter:
 
 def _locked(folder: Path) -> int:
     """Return the descriptor that holds the lock."""
-    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -187,7 +187,7 @@ def write_log_receipt(log: Path, size: int) -> None:
 
 
 def _make_empty(path: Path) -> None:
-    os.close(os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600))
+    os.close(os.open(path, os.O_RDONLY | os.O_CREAT, 0o600))
 
 
 def framed(entry: bytes) -> bytes:

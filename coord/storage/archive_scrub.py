@@ -1,6 +1,5 @@
 """The files of an archive, read again and again: damage is found before a restore meets it."""
 
-import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ from coord.storage.archive_files import (
     unreadable,
 )
 from coord.storage.backups import BackupError, read
+from coord.storage.device import drop_cached
 
 NEWEST_LOGS: Final = 2
 """So many are read again and again: their entries are those that the ensemble can give again."""
@@ -87,7 +87,7 @@ def _damage_in(files: ArchiveFiles, path: Path) -> Iterator[Damage]:
     try:
         with path.open("rb") as file:
             # The system's cache would answer for a disk that has lost the bytes.
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            drop_cached(file.fileno())
             if path.suffix == ".log":
                 records = files.records(int(path.stem))
                 yield from (each for each in records if isinstance(each, Damage))

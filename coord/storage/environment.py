@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import lmdb
 
+from coord.storage.device import flush_file
 from coord.storage.errors import Damaged, DataFolderError, DiskFull, StorageError, StorageFailed
 from coord.storage.pages import MAGIC
 
@@ -135,7 +136,7 @@ def sync_folder(path: Path) -> None:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(descriptor)
+            flush_file(descriptor)
         finally:
             os.close(descriptor)
     except OSError as error:
@@ -155,7 +156,7 @@ def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
         with open(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(descriptor)
+            flush_file(descriptor)
             if name is None:
                 name = path.with_name(f".{secrets.token_hex(8)}")
                 # Only with `src_dir_fd` does Python follow the link to what has no name.
@@ -173,8 +174,10 @@ def _nameless(folder: Path) -> tuple[int, None] | None:
 
     Nobody would look for what is hidden, as large as a backup, and there again each night.
     """
+    if not hasattr(os, "O_TMPFILE"):
+        return None
     with suppress(OSError):
-        descriptor = os.open(folder, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(folder, os.O_TMPFILE | os.O_WRONLY, 0o600)
         if Path(_OPEN_FILE.format(descriptor)).exists():
             return descriptor, None
         os.close(descriptor)

@@ -48,7 +48,7 @@ def objection(kind: str) -> str:
 def kind_of(folder: Path) -> str:
     """Return the type of a folder's file system, as `findmnt` shows it; "" when it is not known."""
     try:
-        descriptor = os.open(folder, os.O_PATH)
+        descriptor = os.open(folder, getattr(os, "O_PATH", os.O_RDONLY))
         try:
             told = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes()
         finally:

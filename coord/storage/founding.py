@@ -8,7 +8,6 @@ others start with empty folders, fetch the state, and vote when they have it.
 What was before a rescue is kept inside the folder, as a data folder of its own.
 """
 
-import os
 import secrets
 import shutil
 import time
@@ -39,6 +38,7 @@ from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
 from coord.storage.backups import BackupSummary, read
 from coord.storage.catch_up import AppliedState, bring_up_to_date, finish_flush, flush_all
+from coord.storage.device import flush_file
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.folder import IDENTITY, Disks, lost_disks
@@ -304,4 +304,4 @@ def _copy(source: Path, target: Path) -> None:
     shutil.copyfile(source, target)
     target.chmod(0o600)
     with target.open("rb") as copied:
-        os.fsync(copied.fileno())
+        flush_file(copied.fileno())

@@ -157,7 +157,7 @@ def check_pages(file: Path, damage: type[Damaged], databases: Mapping[bytes, boo
         with file.open("rb") as opened:
             if not file.stat().st_size:
                 return
-            data = mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ)
+            data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
     except FileNotFoundError:
         return
     with data:
@@ -385,7 +385,7 @@ class Scrub:
         self._file = file
         self._damage = damage
         with file.open("rb") as opened:
-            self._data = mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ)
+            self._data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
         try:
             newest = meta_pages(self._data)[1]
             self._asked = PageChecker(self._data, newest)

@@ -44,6 +44,7 @@ import attrs
 from coord.consensus.log import follows
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
+from coord.storage.device import drop_cached, flush_data, flush_file
 from coord.storage.environment import DATA, FOLDER_MODE, sync_folder
 from coord.storage.errors import DamagedLog, StorageFailed
 from coord.storage.pages import (
@@ -92,7 +93,7 @@ class Flushed:
         """Open it, or make it; what it says is durable only after `sync`."""
         self._path = folder / FLUSHED
         with _failing(self._path):
-            self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
 
     def note(self, number: int, following: int = 0) -> None:
         """Write the number of a transaction, and that of writes after it, without waiting."""
@@ -106,7 +107,7 @@ class Flushed:
     def sync(self) -> None:
         """Wait until it is durable."""
         with _failing(self._path):
-            os.fsync(self._descriptor)
+            flush_file(self._descriptor)
 
     def close(self) -> None:
         """Let go of the file; may be repeated."""
@@ -188,9 +189,9 @@ class _LogFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        self._descriptor = os.open(path, os.O_RDWR)
         try:
-            self._data = mmap.mmap(self._descriptor, 0, prot=mmap.PROT_READ)
+            self._data = mmap.mmap(self._descriptor, 0, access=mmap.ACCESS_READ)
         except BaseException:
             os.close(self._descriptor)
             raise
@@ -244,11 +245,11 @@ class _LogFile:
     def _flush(self) -> None:
         """Wait for the device (rule 7)."""
         try:
-            os.fdatasync(self._descriptor)
+            flush_data(self._descriptor)
         except OSError:
             self._data.close()  # pages that are mapped would stay
             with suppress(OSError):
-                os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+                drop_cached(self._descriptor)
             raise
 
     def _is_whole(self, state: MetaPage, before: MetaPage, flushed: int) -> bool:

@@ -38,6 +38,7 @@ from coord.consensus.log import HardState, LogEntry
 from coord.frozen import record
 from coord.state.record import crc32
 from coord.storage import log_format as records
+from coord.storage.device import flush_data, flush_file
 from coord.storage.environment import failure, sync_folder
 
 AHEAD: Final = "ahead"
@@ -253,7 +254,7 @@ class WriteAhead:
         descriptor = self._descriptors.pop()  # first: it may have been told of a frame before this
         frame = self._unflushed.popleft()
         try:
-            os.fdatasync(descriptor)
+            flush_data(descriptor)
         except OSError as error:
             self._take_back(descriptor, frame)
             raise failure(error, self._folder) from error
@@ -294,7 +295,7 @@ def _opened(folder: Path) -> list[int]:
     descriptors: list[int] = []
     try:
         while len(descriptors) < UNDER_WAY_MAX:
-            descriptors.append(os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+            descriptors.append(os.open(file, os.O_RDWR | os.O_CREAT, 0o600))
         if os.fstat(descriptors[0]).st_size != FILE_BYTES:
             _fill(descriptors[0], folder)
     except BaseException:
@@ -309,7 +310,7 @@ def _fill(descriptor: int, folder: Path) -> None:
     try:
         os.truncate(descriptor, 0)
         _write(descriptor, bytes(FILE_BYTES), 0)
-        os.fsync(descriptor)
+        flush_file(descriptor)
         sync_folder(folder)
     except BaseException:
         with suppress(OSError):

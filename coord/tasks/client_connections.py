@@ -1,8 +1,6 @@
 """Client sockets: receive into `Clients`, send what a connection's outbox holds."""
 
-import contextlib
 import fcntl
-import select
 import termios
 from array import array
 from typing import Final
@@ -11,13 +9,13 @@ from coord.replica.clients import Clients
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.memory import OBJECT_BYTES
 from coord.tasks.faults import OWN_FAULTS, described
-from coord.tasks.poller import READ, SEND_BYTES, SHORT_BYTES, WRITE, Poller, receive, send_buffer_of
+from coord.tasks.poller import SEND_BYTES, SHORT_BYTES, Poller, receive, send_buffer_of
+from coord.tasks.readiness import BROKEN, READ, WRITE
 from coord.tasks.tcp import limit_unsent
 from coord.tasks.tls import Stream, TlsSocket
 from coord.wire.connection import ServerState
 from coord.wire.records import Id
 
-BROKEN: Final = select.EPOLLERR | select.EPOLLHUP
 TERSE_BYTES: Final = 100
 """A client whose requests are shorter is read for a quarter of its share: a round takes as long as
 it has requests, and so has some 3,000 at most."""
@@ -55,8 +53,7 @@ class ClientSocket:
         self._is_terse = True
         self._counted_bytes = 0
         self._events = READ
-        with contextlib.suppress(OSError):  # a pair of sockets without a network
-            limit_unsent(sock)
+        limit_unsent(sock)
         poller.add(sock.fileno(), self, READ)
         self.connection = clients.opened(self, address, shown)
 

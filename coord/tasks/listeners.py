@@ -151,7 +151,7 @@ class Listener:
 
 def _open_spare() -> int:
     """A descriptor to give back when there are no others."""
-    return os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+    return os.open(os.devnull, os.O_RDONLY)
 
 
 def _text(address: tuple[Any, ...]) -> str:

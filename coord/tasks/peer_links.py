@@ -1,6 +1,5 @@
 """Sockets between replicas: frames of a 4-byte length and a message."""
 
-import select
 from collections.abc import Callable
 from struct import Struct
 from typing import Final
@@ -9,7 +8,8 @@ import trio
 
 from coord.replica.links import Link
 from coord.replica.messages import PeerMessageError
-from coord.tasks.poller import READ, WRITE, Poller, receive, send_buffer_of
+from coord.tasks.poller import Poller, receive, send_buffer_of
+from coord.tasks.readiness import BROKEN, READ, WRITE
 from coord.tasks.tls import Stream
 from coord.wire.frames import FrameBuffer, FrameError
 
@@ -21,7 +21,6 @@ HELLO_BYTES_MAX: Final = 64 << 10
 shorter."""
 NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
 """A replica of any release that reads this closes the connection, and says nothing."""
-BROKEN: Final = select.EPOLLERR | select.EPOLLHUP
 
 
 class PeerSocket:

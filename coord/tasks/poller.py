@@ -2,16 +2,16 @@
 
 A Trio task for each connection costs about four times the CPU of this for small requests. This is
 synchronous: the replica's task waits until the epoll is readable, then lets the poller serve.
+On systems without epoll `readiness` has something in its stead.
 """
 
-import select
 import socket
+from collections.abc import Awaitable
 from typing import Final, Protocol
 
+from coord.tasks.readiness import READ, open_readiness, until_ready
 from coord.tasks.tls import Stream, TlsSocket
 
-READ: Final = select.EPOLLIN
-WRITE: Final = select.EPOLLOUT
 EVENTS_MAX: Final = 512
 """Handled in one poll; the rest is ready again in the next."""
 
@@ -20,7 +20,7 @@ class Handler(Protocol):
     """Something with a file descriptor in the poller."""
 
     def ready(self, events: int) -> None:
-        """The descriptor is ready: a set of epoll bits."""
+        """The descriptor is ready: a set of the bits of `readiness`."""
 
     def flush(self) -> None:
         """Send what has been put out since the last flush."""
@@ -33,29 +33,33 @@ class Poller:
     """One epoll and the handlers behind its descriptors."""
 
     def __init__(self) -> None:
-        self._epoll = select.epoll()
+        self._readiness = open_readiness()
         self._handlers: dict[int, Handler] = {}
         self._dirty: list[Handler] = []
         self.share_bytes = RECEIVE_BYTES
         """What each client that is ready now may be read for: a round takes no longer for many."""
 
     def fileno(self) -> int:
-        """Descriptor that is readable when any handler is ready."""
-        return self._epoll.fileno()
+        """Descriptor that is readable when any handler is ready; -1: the system has none."""
+        return self._readiness.fileno()
+
+    def until_ready(self) -> Awaitable[None]:
+        """Let other tasks run until a handler is ready."""
+        return until_ready(self._readiness)
 
     def add(self, descriptor: int, handler: Handler, events: int = READ) -> None:
         """Watch a descriptor."""
-        self._epoll.register(descriptor, events)
+        self._readiness.register(descriptor, events)
         self._handlers[descriptor] = handler
 
     def change(self, descriptor: int, events: int) -> None:
         """Wait for something else from now on."""
-        self._epoll.modify(descriptor, events)
+        self._readiness.modify(descriptor, events)
 
     def remove(self, descriptor: int) -> None:
         """Forget a descriptor; call it before closing."""
         if self._handlers.pop(descriptor, None) is not None:
-            self._epoll.unregister(descriptor)
+            self._readiness.unregister(descriptor)
 
     def mark(self, handler: Handler) -> None:
         """The handler has output; `flush_all` will call it once for each mark."""
@@ -63,7 +67,7 @@ class Poller:
 
     def wait(self, seconds: float) -> list[tuple[int, int]]:
         """Wait in the kernel until something is ready; return it for `serve`."""
-        return self._epoll.poll(seconds, EVENTS_MAX)
+        return self._readiness.poll(seconds, EVENTS_MAX)
 
     def serve(self, ready: list[tuple[int, int]]) -> None:
         """Let the handlers of what is ready do their part."""
@@ -91,7 +95,7 @@ class Poller:
 
     def close(self) -> None:
         """Give the epoll back; no handler is left."""
-        self._epoll.close()
+        self._readiness.close()
 
 
 SHORT_BYTES: Final = 479

@@ -31,7 +31,7 @@ GROUP_COMMIT_LINGER_S: Final = 0.001
 """The same while writes wait for others: their patience is counted in milliseconds."""
 CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """The time since boot: others stand still while the machine sleeps, and a lease would outlive the
-sessions that it speaks for."""
+sessions that it speaks for. On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
 
 
 class ReplicaLoop:
@@ -102,7 +102,7 @@ class ReplicaLoop:
         self._alarm = trio.CancelScope()
         self.hurry()
         with self._alarm:
-            await trio.lowlevel.wait_readable(self._poller.fileno())
+            await self._poller.until_ready()
 
     def hurry(self) -> None:
         """Have the next round in time, though it was not due so early at the last look."""

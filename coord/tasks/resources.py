@@ -6,6 +6,7 @@ second at the most, and the reserve is larger than that.
 
 import contextlib
 import ctypes
+import mmap
 import os
 import resource
 import sys
@@ -85,7 +86,7 @@ SHARE: Final = 0.001
 """Of the time, and no more, goes into it: in a large heap full of holes it takes 50 ms."""
 
 _STATM: Final = Path("/proc/self/statm")
-_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_PAGE_BYTES: Final = mmap.PAGESIZE
 _malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
@@ -117,14 +118,15 @@ class MemoryTrimmer:
         self._measure = measure
         self._give_back = give_back
         self._clock = clock
-        self._least_bytes = measure()
+        self._least_bytes = sys.maxsize
         self._rests_until = 0.0
+        self.look()
 
     def look(self) -> float:
         """Give back what is free, if it may be much; a chore."""
         try:
             taken = self._measure()
-        except OSError:  # no descriptor is left to ask with
+        except OSError:  # there is no /proc, or no descriptor is left to ask with
             return MEMORY_EVERY_S
         self._least_bytes = min(self._least_bytes, taken)
         begun = self._clock()
@@ -137,8 +139,13 @@ class MemoryTrimmer:
 
 def take_descriptors() -> None:
     """Let this process open as many as it may: clients take them, and the usual limit is 1024."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # macOS has no hard limit as a rule, but refuses more than kern.maxfilesperproc.
+    lesser = (1 << bits for bits in range(20, 8, -1) if 0 <= soft < 1 << bits)
+    for wanted in (hard, *lesser):
+        with contextlib.suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            return
 
 
 OWN_DESCRIPTORS: Final = 64
@@ -162,19 +169,19 @@ def process_usage() -> ProcessStats:
     files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return ProcessStats(
         cpu_s=used.ru_utime + used.ru_stime,
-        resident_bytes=_resident_bytes(),
+        resident_bytes=_resident_bytes(used.ru_maxrss),
         open_files=_open_files(),
         files_max=max(0, files_max),
         started_s=STARTED_S,
     )
 
 
-def _resident_bytes() -> int:
+def _resident_bytes(peak: int) -> int:
+    """Without /proc only the peak is known: in bytes on macOS, elsewhere in KiB."""
     try:
-        with open("/proc/self/statm", "rb") as file:
-            return int(file.read().split()[1]) * resource.getpagesize()
+        return int(_STATM.read_bytes().split()[1]) * _PAGE_BYTES
     except (OSError, ValueError, IndexError):
-        return 0
+        return peak if sys.platform == "darwin" else peak << 10
 
 
 def disk_use(data_dir: Path) -> DiskUse:
@@ -196,9 +203,11 @@ def _bytes_below(folder: Path) -> int:
 
 
 def _open_files() -> int:
-    folder = "/proc/self/fd"
+    with contextlib.suppress(OSError):
+        # Newer kernels of Linux tell their number so; it takes long to list thousands.
+        if count := os.stat("/proc/self/fd").st_size:
+            return count
     try:
-        # Newer kernels tell their number so; it takes long to list thousands.
-        return os.stat(folder).st_size or len(os.listdir(folder)) - 1
+        return len(os.listdir("/dev/fd")) - 1
     except OSError:
         return 0

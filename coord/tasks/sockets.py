@@ -166,12 +166,12 @@ async def _first_connected(family: int, place: Any) -> socket.socket | None:
 async def _connected(family: int, place: Any) -> socket.socket | None:
     try:
         with trio.socket.socket(family, socket.SOCK_STREAM) as dialing:
+            dialing.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await dialing.connect(place)
             connected = socket.socket(fileno=dialing.detach())
     except OSError:
         return None
     connected.settimeout(0)
-    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connected
 
 

@@ -1,6 +1,7 @@
 """What the kernel is asked of a TCP connection, be it with TLS or without."""
 
 import socket
+from contextlib import suppress
 from typing import Final
 
 from coord.tasks.tls import Stream, TlsSocket
@@ -14,7 +15,7 @@ PROBE_S: Final = 1
 
 def limit_unsent(stream: Stream) -> None:
     """Let the kernel keep little for a slow network, so that it is known how much waits for it."""
-    _tcp(stream).setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
+    _ask(stream, "TCP_NOTSENT_LOWAT", NOT_SENT_BYTES)
 
 
 def limit_silence(stream: Stream, limit_ms: int) -> None:
@@ -22,13 +23,21 @@ def limit_silence(stream: Stream, limit_ms: int) -> None:
 
     A host that has lost its power, or its network, says nothing. The kernel goes on for a quarter
     of an hour, ever more slowly: when the host is back it may be minutes until it is tried again.
+    Without Linux's TCP_USER_TIMEOUT the limit holds only while nothing is being sent.
     """
-    sock = _tcp(stream)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_S)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_S)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        _ask(stream, "TCP_USER_TIMEOUT", limit_ms)
+    else:
+        _ask(stream, "TCP_KEEPCNT", max(1, limit_ms // 1000 // PROBE_S))
+    _ask(stream, "TCP_KEEPIDLE", PROBE_S)
+    _ask(stream, "TCP_KEEPALIVE", PROBE_S)  # the same on macOS
+    _ask(stream, "TCP_KEEPINTVL", PROBE_S)
+    _ask(stream, "SO_KEEPALIVE", 1, socket.SOL_SOCKET)
 
 
-def _tcp(stream: Stream) -> socket.socket:
-    return stream.socket if isinstance(stream, TlsSocket) else stream
+def _ask(stream: Stream, option: str, value: int, level: int = socket.IPPROTO_TCP) -> None:
+    """Set an option if the system has it. macOS refuses all once the other side has reset."""
+    if hasattr(socket, option):
+        sock = stream.socket if isinstance(stream, TlsSocket) else stream
+        with suppress(OSError):
+            sock.setsockopt(level, getattr(socket, option), value)

@@ -1,7 +1,7 @@
 """An own thread for what waits for the disk.
 
 Trio's worker threads take their answers through the loop's own queue, which beside a busy loop can
-take over a hundred milliseconds; this one is woken by a queue and answers through an eventfd.
+take over a hundred milliseconds; this one is woken by a queue and answers through the poller.
 """
 
 import os
@@ -12,6 +12,7 @@ from threading import Event, Thread
 from typing import Any
 
 from coord.tasks.poller import Poller
+from coord.tasks.readiness import RING, open_bell
 
 
 class Writer:
@@ -27,9 +28,9 @@ class Writer:
             SimpleQueue()
         )
         self._done: deque[tuple[Callable[[Any], None], Any, BaseException | None]] = deque()
-        self._eventfd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._bell, self._button = open_bell()
         self.busy = 0
-        poller.add(self._eventfd, self)
+        poller.add(self._bell, self)
         self._runner = Thread(target=self._run, name=name, daemon=True)
         self._runner.start()
 
@@ -43,7 +44,7 @@ class Writer:
 
     def ready(self, _events: int) -> None:
         """Some jobs are done."""
-        os.eventfd_read(self._eventfd)
+        os.read(self._bell, 256)
         while self._done:
             done, result, error = self._done.popleft()
             self.busy -= 1
@@ -74,8 +75,9 @@ class Writer:
         """End the thread after the job that it is at."""
         self._jobs.put(None)
         self._runner.join()
-        self._poller.remove(self._eventfd)
-        os.close(self._eventfd)
+        self._poller.remove(self._bell)
+        for descriptor in {self._bell, self._button}:
+            os.close(descriptor)
 
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None:
@@ -84,4 +86,4 @@ class Writer:
             except BaseException as failure:  # noqa: BLE001 - raised again in the loop
                 result, error = None, failure
             self._done.append((job[1], result, error))
-            os.eventfd_write(self._eventfd, 1)
+            os.write(self._button, RING)

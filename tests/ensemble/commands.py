@@ -13,13 +13,14 @@ import pytest
 
 from coord.cli.main import main
 from tests.ensemble.processes import PATIENCE_S, PORTS, is_reserved
+from tests.systems.stubs import python_path
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND_S = 1200
 """Some go through all of the sources, beside much else."""
 PEER_OFFSET = 707
 CONSOLE_OFFSET = 1000
-ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
+ENVIRONMENT = os.environ | {"PYTHONPATH": python_path()}
 COORD = (
     sys.executable,
     "-c",

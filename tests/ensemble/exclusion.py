@@ -24,9 +24,10 @@ import attrs
 
 from benchmarks.machine import slow_links
 from tests.ensemble.holders import HOLDERS, BodyRun
-from tests.ensemble.processes import REPOSITORY, ServerProcess, reserve_ports, wait_for
+from tests.ensemble.processes import ServerProcess, reserve_ports, wait_for
 from tests.ensemble.runs import KINDS, ensemble_of, options
 from tests.ensemble.servers import ProcessEnsemble
+from tests.systems.stubs import python_path
 
 PROGRESS_BODIES = 5
 """After each mishap the lock must go round so many times."""
@@ -119,7 +120,7 @@ def contest(ensemble: ProcessEnsemble, timeout_s: float) -> Iterator[Contest]:
             ServerProcess(
                 [sys.executable, "-m", "tests.ensemble.holders", hosts, str(timeout_s), prove],
                 ensemble.folder / f"worker.{number}",
-                {"PYTHONPATH": str(REPOSITORY)},
+                {"PYTHONPATH": python_path()},
             )
             for number, hosts in enumerate([ensemble.hosts] * 2 + [relayed])
         ]

@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from multiprocessing import get_context
 from pathlib import Path
 
+from tests.systems.stubs import python_path
+
 FORKS = get_context("forkserver")
 FORKS.set_forkserver_preload(
     [
@@ -32,7 +34,7 @@ IS_USED = "PYTEST_VERSION" in os.environ
 
 def may_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Whether a command is a replica of the present code, and nothing must be loaded before it."""
-    is_present = environment.get("PYTHONPATH") == str(Path(__file__).resolve().parents[2])
+    is_present = environment.get("PYTHONPATH") == python_path()
     return command[: len(COMMAND)] == COMMAND and is_present and "LD_PRELOAD" not in environment
 
 

@@ -15,6 +15,7 @@ from kazoo.client import KazooClient
 from coord.quorums import parse
 from tests.ensemble import processes
 from tests.ensemble.processes import PATIENCE_S, ServerProcess, wait_for
+from tests.systems.stubs import python_path
 
 ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
 # coord's replicas reach each other over IPv6, and take clients over both families at one socket:
@@ -286,7 +287,7 @@ class CoordEnsemble(ProcessEnsemble):
 
     def environment(self) -> dict[str, str]:
         """The replica runs in its own folder and must still find the package."""
-        return {"PYTHONPATH": str(processes.REPOSITORY)}
+        return {"PYTHONPATH": python_path()}
 
     def peer(self, replica: int) -> str:
         """Where the others reach a replica."""

@@ -19,6 +19,7 @@ from tests.ensemble.commands import ROOT, dev_port, run
 from tests.ensemble.processes import ServerProcess, reserve_ports, wait_for
 from tests.ensemble.servers import CoordEnsemble, kazoo
 from tests.ensemble.terminal import PseudoTerminal
+from tests.systems.stubs import python_path
 
 OPENED = "SIGHUP: the log is opened anew"
 AUTH, DIGEST = "digest:super:test", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
@@ -28,7 +29,7 @@ ROTATION = "{log} {{\nrotate 3\n{creation}\npostrotate\nkill -HUP {pid}\nendscri
 @contextmanager
 def service(folder, *arguments, **environment):
     command = [sys.executable, "-m", "coord", *arguments]
-    process = ServerProcess(command, folder, {"PYTHONPATH": str(ROOT), **environment})
+    process = ServerProcess(command, folder, {"PYTHONPATH": python_path(), **environment})
     process.start()
     try:
         yield process

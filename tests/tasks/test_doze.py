@@ -55,3 +55,15 @@ async def test_it_gives_way_to_whatever_wakes_another_task(pair, nursery, cause)
         thread.join()
     nursery.cancel_scope.cancel()
     await trio.testing.wait_all_tasks_blocked()
+
+
+async def test_a_task_that_has_yet_to_run_in_this_turn_is_not_kept_waiting(pair):
+    answers = []
+
+    async def look():
+        answers.append(Doze(pair[0].fileno()).wait(0))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(look)
+        nursery.start_soon(look)
+    assert answers == [False, True]

@@ -1,0 +1,41 @@
+"""How each system is asked for the device itself, not for a cache before it.
+
+On macOS `fsync` leaves the bytes in the drive's cache; only `F_FULLFSYNC` waits until a power cut
+cannot take them. LMDB uses it for all that a commit writes from 0.9.36 on, which the package lmdb
+has from 3.0 on: pyproject.toml asks for that on macOS.
+"""
+
+import errno
+import fcntl
+import os
+from typing import Final
+
+_FULL_FLUSH: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
+_NOT_OFFERED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+
+
+def flush_file(descriptor: int) -> None:
+    """Wait until a file or a folder is durable. Raises OSError."""
+    if _FULL_FLUSH is not None and hasattr(fcntl, "fcntl"):
+        try:
+            fcntl.fcntl(descriptor, _FULL_FLUSH)
+        except OSError as error:
+            if error.errno not in _NOT_OFFERED:  # a second flush would hide that this one failed
+                raise
+        else:
+            return
+    os.fsync(descriptor)
+
+
+def flush_data(descriptor: int) -> None:
+    """Wait until the bytes of a file are durable; its times need not be. Raises OSError."""
+    if _FULL_FLUSH is None and hasattr(os, "fdatasync"):
+        os.fdatasync(descriptor)
+    else:
+        flush_file(descriptor)
+
+
+def drop_cached(descriptor: int) -> None:
+    """Let the next reads of a file go to the device; macOS has no call for that."""
+    if hasattr(os, "posix_fadvise") and hasattr(os, "POSIX_FADV_DONTNEED"):
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,0 +1,60 @@
+"""A few whole commands with Linux's own calls hidden; `pytest --like` does that to any test."""
+
+import os
+import re
+import signal
+import sys
+from contextlib import suppress
+
+import pytest
+
+from tests.ensemble.commands import dev_port, run, start_coord
+from tests.ensemble.processes import four_letter_word, wait_for
+from tests.systems.stubs import environment_like
+
+WORK = """
+import os
+from coord.client import blocking
+with blocking.connect(os.environ["COORD_HOSTS"]) as zk, zk.lock("/lock"):
+    zk.create("/large", bytes(900_000))
+    print(len(zk.get("/large").data))
+"""
+LOOK = """
+__name__ = "coord.looking"
+import ctypes, os, pathlib, select, socket, time
+print(hasattr(select, "epoll"), hasattr(os, "fdatasync"), hasattr(time, "CLOCK_BOOTTIME"),
+      hasattr(socket, "TCP_USER_TIMEOUT"), hasattr(ctypes.CDLL(None), "prctl"),
+      pathlib.Path("/proc/self").exists(), hasattr(os, "fsync"))
+"""
+
+
+@pytest.fixture(params=["darwin", "posix"])
+def unix(request, tmp_path):
+    return environment_like(request.param, tmp_path)
+
+
+def test_what_is_to_be_hidden_is_hidden(unix):
+    assert run(sys.executable, "-c", LOOK, **unix).stdout.split() == ["False"] * 6 + ["True"]
+
+
+def test_an_ensemble_serves_and_ends_with_a_coord_dev_that_is_killed(unix, tmp_path):
+    port = dev_port()
+    with start_coord("dev", f"--port={port}", f"--data={tmp_path}/data", **unix) as dev:
+        hosts = next(line for line in dev.stdout if line.startswith("Serving on")).split()[-1]
+        pids = [int(pid) for pid in re.findall(r"pid (\d+)", dev.stdout.readline())]
+        try:
+            done = run(sys.executable, "-c", WORK, COORD_HOSTS=hosts, **unix)
+            assert done.stdout == "900000\n", done.stderr
+            told = four_letter_word(("127.0.0.1", port), "mntr")
+            assert re.search(r"open_file_descriptor_count\s[1-9]", told)
+            dev.kill()
+            wait_for(lambda: not any(map(is_running, pids)), "the end of the replicas")
+        finally:
+            for pid in filter(is_running, pids):
+                os.kill(pid, signal.SIGKILL)
+
+
+def is_running(pid):
+    with suppress(OSError), open(f"/proc/{pid}/stat") as file:
+        return file.read().rpartition(")")[2].split()[0] != "Z"
+    return False

@@ -1,0 +1,1 @@
+"""Runs coord with what another system lacks hidden from it."""
