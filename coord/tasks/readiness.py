@@ -3,11 +3,12 @@
 The choice goes by what Python has, not by the system's name. Only epoll has to be fast.
 """
 
+import math
 import os
 import select
 import selectors
 import sys
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -123,13 +124,21 @@ def _wait_in_trios_stead(readiness: Readiness) -> bool:
 def seconds_free() -> float:
     """Return for how long no other task needs Trio's thread, unless something comes from outside.
 
-    Trio's count of runnable tasks leaves out those that have yet to run in the present turn.
+    Trio's statistics leave out the tasks that have yet to run in the present turn, and cost a fifth
+    of an idle replica's time. They serve only if a release of Trio changes its scheduler.
     """
-    tasks = getattr(getattr(trio.lowlevel.current_task(), "_runner", None), "tasks", ())
-    others = trio.lowlevel.current_statistics()
-    if others.tasks_runnable or any(getattr(task, "_next_send_fn", None) for task in tasks):
-        return 0.0
-    return max(0.0, others.seconds_to_next_deadline)
+    try:
+        current: Any = trio.lowlevel.current_task()
+        scheduler = current._runner  # noqa: SLF001
+        for task in scheduler.tasks:
+            if task._next_send_fn is not None:  # noqa: SLF001
+                return 0.0
+        deadline: float = scheduler.deadlines.next_deadline()
+    except AttributeError:
+        others = trio.lowlevel.current_statistics()
+        free_s = 0.0 if others.tasks_runnable else others.seconds_to_next_deadline
+        return max(0.0, min(TURN_S, free_s))
+    return deadline if deadline == math.inf else max(0.0, deadline - trio.current_time())
 
 
 def descriptor_of_trio() -> int | None:
