@@ -1,0 +1,244 @@
+"""What one client does in the rows of `neighbours`. Each function takes a trial and a size."""
+
+import json
+import os
+import socket
+import struct
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http.client import HTTPConnection
+from itertools import chain, islice
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlencode
+from zlib import adler32
+
+from benchmarks.trial import Trial, own_megabytes
+from coord.client import blocking
+from coord.zookeeper.snapshots import HEAD, STORED_STAT
+from tests.ensemble import frames as f
+from tests.ensemble.probe import ClosedError, Probe
+from tests.ensemble.processes import REPOSITORY
+
+RawRequest = tuple[int, bytes]
+"""Op code and body."""
+
+COORD = (sys.executable, "-m", "coord")
+ENVIRONMENT = os.environ | {"PYTHONPATH": str(REPOSITORY)}
+WATCHES_OF_ONE = 288_000
+RECURSIVE = 1
+SETTLE_S = 2.0
+"""For what a server goes on with after the client has gone."""
+
+
+def creating(path: str, flags: int = 0) -> RawRequest:
+    return f.CREATE, f.create_body(path, b"x", flags)
+
+
+def framed(code: int, body: bytes) -> bytes:
+    return struct.pack(">iii", 8 + len(body), 1, code) + body
+
+
+def pipe(client: Probe, requests: Iterable[RawRequest], depth: int = 1000) -> None:
+    """Send requests that must succeed, so many at a time."""
+    left = iter(requests)
+    while xids := [client.send(*request) for request in islice(left, depth)]:
+        for xid in xids:
+            client.reply_to(xid).reader()
+
+
+def fill(client: Probe, parent: str, count: int, flags: int = 0) -> None:
+    """Create a znode with so many children."""
+    client.create(parent)
+    parts = (range(at, min(at + 500, count)) for at in range(0, count, 500))
+    multis = (f.multi_body(creating(f"{parent}/n{n}", flags) for n in part) for part in parts)
+    pipe(client, ((f.MULTI, body) for body in multis), 8)
+
+
+def nest(client: Probe, top: str, levels: int) -> str:
+    """Create so many levels; return the deepest."""
+    pipe(client, (creating(top + "/a" * level) for level in range(levels)), 100)
+    return top + "/a" * (levels - 1)
+
+
+def limit(client: Probe, path: str) -> None:
+    """Set a quota as zkCli.sh does."""
+    client.try_create(f"/zookeeper/quota{path}")
+    client.create(f"/zookeeper/quota{path}/zookeeper_limits", b"count=1000000000,bytes=-1")
+    client.create(f"/zookeeper/quota{path}/zookeeper_stats", b"count=0,bytes=0")
+
+
+def skip(client: Probe, size: int) -> None:
+    """Receive so many bytes, and look at none."""
+    while size > 0:
+        piece = client.socket.recv(min(size, 1 << 20))
+        if not piece:
+            raise ClosedError
+        size -= len(piece)
+
+
+def ephemerals(trial: Trial, count: int) -> None:
+    owner = trial.client()
+    fill(owner, "/owned", count, f.EPHEMERAL)
+    with trial.measured():
+        owner.close_session().reader()
+    assert not trial.client().stat("/owned").children, "ephemeral znodes are left"
+
+
+def deep_sets(trial: Trial, levels: int) -> None:
+    client, took_s = trial.client(), []
+    for top, depth in (("/shallow", 10), ("/deep", levels)):
+        body = f.text(nest(client, top, depth)) + f.buffer(b"y") + f.int32(-1)
+        limit(client, top)
+        with trial.measured():
+            pipe(client, [(f.SET_DATA, body)] * 1000)
+        took_s.append(trial.figures.pop("took_s"))
+    trial.figures["times"] = took_s[1] / took_s[0]
+    trial.figures["took_s"] = took_s[1]
+
+
+def deep_creates(trial: Trial, levels: int) -> None:
+    client = trial.client()
+    bottom = nest(client, "/nested", levels)
+    with trial.measured():
+        pipe(client, (creating(f"{bottom}/{number}") for number in range(1000)))
+
+
+def quota(trial: Trial, count: int) -> None:
+    client, at = trial.client(), "/zookeeper/quota/large/zookeeper_"
+    fill(client, "/large", count)
+    with trial.measured():
+        for _ in range(20):
+            limit(client, "/large")
+            client.delete(f"{at}limits")
+            client.delete(f"{at}stats")
+        limit(client, "/large")
+        while b"bytes=%d" % count not in (client.get(f"{at}stats")[0] or b""):
+            trial.pause()
+
+
+def watches(trial: Trial, count: int) -> None:
+    """Set them as after a reconnect. Over the replica's budget, some connections are closed."""
+    clients = [trial.client() for _ in range(max(12, count // WATCHES_OF_ONE))]
+    each = count // len(clients)
+    with trial.measured():
+        for number, client in enumerate(clients):
+            paths = (f.text(f"/services/{number:04}/instance-{n:08}") for n in range(each))
+            with suppress(ClosedError, ConnectionError):
+                while part := list(islice(paths, 3000)):
+                    body = f.int64(client.last_zxid) + f.vector([]) + f.vector(part) + f.vector([])
+                    client.call(f.SET_WATCHES, body, xid=f.SET_WATCHES_XID).reader()
+        for client in clients:
+            client.drop()
+        time.sleep(SETTLE_S)
+
+
+def unfinished(trial: Trial, count: int) -> None:
+    request = framed(f.SET_DATA, f.text("/") + f.buffer(bytes(1_040_000)) + f.int32(-1))
+    left = {trial.client().socket: memoryview(request)[:-1] for _ in range(count)}
+    for each in left:
+        each.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 << 10)
+        each.setblocking(False)  # noqa: FBT003 - it takes no keyword
+    with trial.measured():
+        for _ in range(40):
+            for each, rest in left.items():
+                with suppress(OSError):  # it has to wait, or was closed
+                    left[each] = rest[each.send(rest) :]
+            trial.pause()
+
+
+def makepath(trial: Trial, levels: int) -> None:
+    with blocking.connect(trial.hosts) as zk, trial.measured():
+        zk.create("/a" * levels, b"", makepath=True)
+        assert zk.exists("/a" * levels), "the znode is missing"
+
+
+def search(trial: Trial, count: int) -> None:
+    fill(trial.client(), "/wide", count)
+    query = {"path": "/", "text": f"n{count - 1}", "after": ""}
+    with trial.measured():
+        while True:
+            with closing(HTTPConnection(*trial.admin_address, timeout=60)) as console:
+                console.request("GET", f"/console/search?{urlencode(query)}")
+                told = json.load(console.getresponse())
+            if told["found"] or told["too_wide"]:
+                return
+            query["after"] = told["after"]
+            assert told["after"], "the search has missed the znode without a word"
+
+
+def shell(trial: Trial, count: int) -> None:
+    fill(trial.client(), "/tree", count)
+    with trial.measured():
+        for line in ("ls -R /tree", "setAcl -R /tree world:anyone:cdrwa", "deleteall /tree"):
+            command = [*COORD, "shell", "--hosts", trial.hosts, "--", *line.split()]
+            subprocess.run(command, env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
+    assert trial.client().try_exists("/tree").error == f.NO_NODE, "the tree is left"
+
+
+def snapshot_parts(count: int) -> Iterator[bytes]:
+    """A snapshot of ZooKeeper's with so many znodes of 100 bytes, less its checksum."""
+    rest = f.buffer(bytes(100)) + STORED_STAT.pack(-1, *[0] * 9)
+    yield HEAD + bytes(4)
+    for path in chain(("", "/zookeeper", "/wide"), (f"/wide/n{n}" for n in range(count))):
+        yield f.text(path) + rest
+    yield f.text("/")
+
+
+def importing(trial: Trial, count: int) -> None:
+    """No server takes part: the memory is that of the command."""
+    folder, checksum = Path(trial.enter_context(TemporaryDirectory())), 1
+    with (folder / "snapshot.0").open("wb") as snapshot:
+        for part in snapshot_parts(count):
+            snapshot.write(part)
+            checksum = adler32(part, checksum)
+        snapshot.write(f.int64(checksum) + f.text("/"))
+    command = [*COORD, "import", str(folder), str(folder / "backup")]
+    begun, megabytes = time.monotonic(), 0.0
+    with (
+        (folder / "output").open("wb") as output,
+        subprocess.Popen(command, env=ENVIRONMENT, stdout=output, stderr=output) as process,
+    ):
+        while process.poll() is None:
+            megabytes = max(megabytes, own_megabytes(process.pid))
+            time.sleep(0.05)
+    said = (folder / "output").read_text()
+    assert not process.returncode, said
+    trial.figures |= {"took_s": time.monotonic() - begun, "megabytes": megabytes}
+
+
+def fan_out(trial: Trial, count: int) -> None:
+    writer, watchers = trial.client(), [trial.client() for _ in range(count)]
+    paths = [f"/watched/{number:04}" for number in range(5000)]
+    writer.create("/watched")
+    for watcher in watchers:
+        watcher.add_watch("/watched", RECURSIVE).reader()
+    with trial.measured():
+        writer.call(f.MULTI, f.multi_body(map(creating, paths))).reader()
+        for watcher in watchers:
+            skip(watcher, sum(32 + len(path) for path in paths))
+
+
+def crowd(trial: Trial, count: int) -> None:
+    writer, watchers = trial.client(), [trial.client() for _ in range(count)]
+    writer.create("/popular")
+    for watcher in watchers:
+        watcher.get("/popular", watch=True)
+    with trial.measured():
+        writer.set("/popular", b"")
+        for watcher in watchers:
+            watcher.wait_event()
+
+
+def pipelines(trial: Trial, count: int) -> None:
+    requests = b"".join(framed(f.EXISTS, f.text(f"/{n}") + b"\1") for n in range(20_000))
+    clients = [trial.client() for _ in range(count)]
+    with ThreadPoolExecutor(2 * count) as threads, trial.measured():
+        jobs = [threads.submit(client.socket.sendall, requests) for client in clients]
+        jobs += [threads.submit(skip, client, 20 * 20_000) for client in clients]
+        for job in jobs:
+            job.result()

@@ -1,0 +1,155 @@
+"""What one client's largest calls do to another client, which reads every 5 ms.
+
+    python -m benchmarks neighbours --rows ephemerals quota --scale 10
+
+Each row runs on three new replicas of coord, then on three servers of ZooKeeper. Those stay from
+row to row, for a new JVM is slow. The exit status is 1 when coord misses a wanted figure.
+"""
+
+import resource
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from benchmarks import hogs
+from benchmarks.ensemble import TICK_MS
+from benchmarks.trial import SESSION_MS, Trial
+from coord.client import ZooKeeperError
+from tests.ensemble.probe import ClosedError
+from tests.ensemble.runs import KINDS, options
+from tests.ensemble.servers import (
+    CoordEnsemble,
+    ProcessEnsemble,
+    ZooKeeperEnsemble,
+    zookeeper_missing,
+)
+
+
+class HogRow(NamedTuple):
+    """One line of the table."""
+
+    load: Callable[[Trial, int], None]
+    size: int
+    about: str
+    """What is done; the size goes between the braces."""
+    wanted: Mapping[str, float]
+    """At most, by the names in COLUMNS. Those in GROWING grow with the size."""
+    kinds: Sequence[str] = tuple(KINDS)
+
+
+CALM = {"wait_s": 0.1}
+ROWS = {
+    "ephemerals": HogRow(hogs.ephemerals, 100_000, "a session with {} ephemerals ends", CALM),
+    "sets": HogRow(hogs.deep_sets, 1000, "1,000 sets below {} levels and a quota", {"times": 2}),
+    "creates": HogRow(hogs.deep_creates, 3000, "1,000 creates below {} levels", {"took_s": 0.4}),
+    "unfinished": HogRow(
+        hogs.unfinished, 300, "{} unfinished requests of 1 MB", CALM | {"megabytes": 256}
+    ),
+    "makepath": HogRow(hogs.makepath, 1000, "makepath with {} levels", CALM),
+    "search": HogRow(hogs.search, 1_000_000, "the console searches {} children", CALM, ["coord"]),
+    "shell": HogRow(
+        hogs.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes", CALM | {"took_s": 10}
+    ),
+    "import": HogRow(
+        hogs.importing, 1_000_000, "import of {} znodes", {"megabytes": 256}, ["coord"]
+    ),
+    "fan-out": HogRow(hogs.fan_out, 100, "5,000 changes for {} recursive watchers", CALM),
+    "crowd": HogRow(hogs.crowd, 1500, "one set for {} watchers", CALM),
+    "pipelines": HogRow(hogs.pipelines, 12, "{} pipelines of 20,000 reads", CALM),
+    "quota": HogRow(hogs.quota, 900_000, "a quota on {} znodes, 20 times", CALM),
+    "watches": HogRow(
+        hogs.watches, 3_456_000, "{} watches come and go", CALM | {"megabytes": 2048}
+    ),
+}
+"""The largest come last: what they leave behind slows no other row at ZooKeeper."""
+COLUMNS = {
+    "took_s": ("took s", ".2f"),
+    "times": ("x 10 levels", ".1f"),
+    "wait_s": ("waits s", ".3f"),
+    "loop_s": ("loop s", ".3f"),
+    "megabytes": ("MB", ".0f"),
+}
+GROWING = ("took_s", "times")
+FAILURES = (AssertionError, ClosedError, OSError, ZooKeeperError, subprocess.CalledProcessError)
+
+
+class CoordWithConsole(CoordEnsemble):
+    def settings(self, replica: int) -> dict[str, object]:
+        admin_address = f"127.0.0.1:{self.spare_ports[replica]}"
+        return {"admin_address": admin_address, "session_max_ms": SESSION_MS}
+
+
+class RoomyZooKeeper(ZooKeeperEnsemble):
+    def __init__(self, folder: Path, *, tick_ms: int) -> None:
+        super().__init__(folder, tick_ms=tick_ms, jvm=("-Xmx3g", "-XX:+ExitOnOutOfMemoryError"))
+
+    def settings(self, replica: int) -> dict[str, str]:
+        return super().settings(replica) | {"maxSessionTimeout": str(SESSION_MS)}
+
+
+class HostingServers(ExitStack):
+    """The servers of one kind, started when a row needs them; `close` ends them."""
+
+    def __init__(self, kind: str) -> None:
+        super().__init__()
+        self.kind = kind
+        self._ensemble: ProcessEnsemble | None = None
+
+    def ensemble(self) -> ProcessEnsemble:
+        if self._ensemble is None or not self._ensemble.pids:
+            folder = Path(self.enter_context(TemporaryDirectory()))
+            servers = CoordWithConsole if self.kind == "coord" else RoomyZooKeeper
+            self._ensemble = self.enter_context(servers(folder, tick_ms=TICK_MS))
+        return self._ensemble
+
+
+def line(title: str, figures: Mapping[str, float]) -> str:
+    cells = [
+        f"{figures[key]:{form}}" if key in figures else "" for key, (_, form) in COLUMNS.items()
+    ]
+    return f"  {title:<10}" + "".join(f"{cell:>12}" for cell in cells).rstrip()
+
+
+def run(row: HogRow, size: int, wanted: Mapping[str, float], servers: HostingServers) -> bool:
+    """Print the line of one kind of servers; False: it is coord's, and misses what is wanted."""
+    is_coord = servers.kind == "coord"
+    try:
+        with Trial(servers.ensemble) as trial:
+            row.load(trial, size)
+    except FAILURES as error:
+        print(f"  {servers.kind:<10}fails: {error!r}", flush=True)
+        servers.close()
+        return not is_coord
+    if is_coord:
+        servers.close()
+    else:
+        del trial.figures["loop_s"]  # its first thread serves nobody
+    is_missed = is_coord and any(trial.figures[key] > most for key, most in wanted.items())
+    print(line(servers.kind, trial.figures) + "  missed" * is_missed, flush=True)
+    return not is_missed
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the benchmark."""
+    given = options(__doc__, arguments, rows=list(ROWS), scale=1.0, servers=list(KINDS))
+    if "zookeeper" in given.servers and (missing := zookeeper_missing()):
+        sys.exit(f"{missing}; --servers coord runs without it")
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    print(" " * 12 + "".join(f"{heading:>12}" for heading, _ in COLUMNS.values()))
+    reached = []
+    with ExitStack() as stack:
+        servers = [stack.enter_context(HostingServers(kind)) for kind in given.servers]
+        for name in dict.fromkeys(given.rows):
+            row = ROWS[name]
+            size, times = max(1, round(row.size * given.scale)), max(1, given.scale)
+            wanted = {
+                key: most * (times if key in GROWING else 1) for key, most in row.wanted.items()
+            }
+            print(f"{name}: {row.about.format(f'{size:,}')}", line("wanted", wanted), sep="\n")
+            reached += [run(row, size, wanted, each) for each in servers if each.kind in row.kinds]
+    return 0 if all(reached) else 1
