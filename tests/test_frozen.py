@@ -4,6 +4,7 @@ import copy
 import inspect
 import pickle
 import pydoc
+import re
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -59,6 +60,11 @@ def unpickled(made):
     return point.x, point.y
 
 
+def helped(made):
+    """Less `__replace__` of Python 3.13: attrs names it after the class that it has made last."""
+    return re.sub(r"= evolve.*\n.*", "", pydoc.render_doc(made.Labelled))
+
+
 USES = {
     "repr": lambda made: [repr(made.Point(1)), repr(made.Labelled(1, label=2)), made.Point.UNIT],
     "equality": lambda made: len({made.Point(1), made.Point(1), made.Labelled(1)}),
@@ -69,7 +75,7 @@ USES = {
     "no guard": lambda made: setattr(made.Tally(), "seen", []),
     "slots": lambda made: setattr(made.Tally(), "other", 1),
     "keywords": lambda made: made.Labelled(1, 2, "a"),
-    "help": lambda made: pydoc.render_doc(made.Labelled),
+    "help": helped,
     "dir": lambda made: [dir(made.Labelled), dir(made.Tally)],
     "signature": lambda made: str(inspect.signature(made.Labelled)),
     "fields": lambda made: [(each.name, each.inherited) for each in attrs.fields(made.Labelled)],

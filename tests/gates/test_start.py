@@ -15,7 +15,7 @@ import atexit, gc, sys
 def tell():
     gc.unfreeze()
     ours = [each for each in gc.get_objects() if type(each).__name__ in ("type", "ABCMeta")]
-    ours = [vars(each) for each in ours if each.__module__.startswith("coord.")]
+    ours = [vars(each) for each in ours if str(each.__module__).startswith("coord.")]
     print("\\n", sum(isinstance(each.get("__attrs_attrs__"), tuple) for each in ours), *sys.modules)
 
 atexit.register(tell)
