@@ -53,7 +53,6 @@ from coord.storage.folder import give_to_owner
 
 FILE_BYTES: Final = 16 << 20
 """Then another log begins: what copies the folder elsewhere copies whole files."""
-_NUMBER: Final = "[0-9]" * 10
 
 
 class ArchiveError(StorageError):
@@ -292,11 +291,16 @@ class ArchiveWriter:
         self._remove(number, min(b.number for b in backups_in(self.folder) if b.number > number))
 
     def _remove(self, first: int, end: int) -> None:
-        """Remove the files from a number to below another."""
-        # Receipts go first, and a log alone would look as if one before it was missing.
-        for kind in ("log.has-*", "backup.of-*", "log", "backup", "backup.damaged"):
-            for path in sorted(self.folder.glob(f"{_NUMBER}.{kind}")):
-                if first <= int(path.name[:10]) < end:
+        """Remove the files from a number to below another; the folder is whole after each step.
+
+        A receipt goes before its file and a backup before its log, or a file would be missed. A
+        log behind a gap would look as if one before it was missing: so the oldest files go first
+        at the beginning of the folder, and the newest go first in its middle.
+        """
+        numbers = [number for number in ArchiveFiles(self.folder).logs if first <= number < end]
+        for number in reversed(numbers) if first else numbers:
+            for kind in ("backup.of-*", "backup", "backup.damaged", "log.has-*", "log"):
+                for path in self.folder.glob(f"{number:010}.{kind}"):
                     path.unlink()
 
     def close(self) -> None:

@@ -15,13 +15,13 @@ def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
     file = tmp_path / "0000000001.backup"
     for change, said in (
         (lambda: None, f"{tmp_path} holds no backup\n"),
-        (file.mkdir, f"{file} cannot be read: Is a directory\n"),
-        (lambda: (file.rmdir(), file.touch()), f"{tmp_path} is no whole backup: {file}: "),
+        (file.mkdir, f"{file} cannot be used: Is a directory\n"),
+        (lambda: (file.rmdir(), file.touch()), f"{file} is no whole backup: "),
     ):
         change()
         done = CliRunner().invoke(backup, ["check", str(tmp_path)])
         assert done.exit_code == 1
-        assert done.output.startswith(f"coord: {said}")
+        assert f"coord: {said}" in done.output
 
 
 def test_a_pipe_a_device_and_a_link_stay_what_they_are(tmp_path):

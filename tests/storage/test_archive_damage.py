@@ -3,8 +3,10 @@
 import os
 import random
 import shutil
+import sys
 from contextlib import closing
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
@@ -12,6 +14,7 @@ from click.testing import CliRunner
 from coord.cli.backup import backup
 from coord.cli.restore import restore
 from coord.operations.machine import StateMachine
+from coord.storage.archive import backups_in
 from coord.storage.archive_files import MAGIC, SECTOR_BYTES
 from coord.storage.rehearsal import rehearsed_s
 from coord.storage.storage import Storage
@@ -233,3 +236,47 @@ def test_a_rehearsal_fails_where_the_restore_would_although_all_files_are_whole(
     done = kept.check("--rehearse")
     assert (done.exit_code, rehearsed_s(kept.folder)) == (1, 0)
     assert "not mounted" in done.stderr
+
+
+def states_while(work, folder):
+    """Return each content that a folder has between two steps of some work, and at its end."""
+    states = [{}]
+
+    def look(*_event):
+        now = {path.name: path.read_bytes() for path in folder.iterdir()}
+        states.extend([now] * (now != states[-1]))
+
+    sys.setprofile(lambda _frame, event, _function: event == "c_return" and look())
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return states[1:]
+
+
+@pytest.mark.parametrize("removal", ["the oldest backups", "what lies between two gaps"])
+def test_a_follower_that_is_killed_while_it_removes_files_leaves_a_whole_folder(tmp_path, removal):
+    followed = Followed(tmp_path)
+    archive = followed.archive
+    for name in "abc":
+        followed.replica.run(f"create /{name} 0")
+        followed.back_up()
+        archive.go_on_after_newest()
+        for value in (1, 2):
+            followed.replica.run(f"set /{name} {value}")
+            followed.add_log()
+            archive.go_on_at(archive.position)
+    keep, drop = (
+        partial(archive.keep, 1),
+        partial(archive.drop, backups_in(archive.folder)[1].number),
+    )
+    states = states_while(keep if "oldest" in removal else drop, archive.folder)
+    archive.close()
+    followed.replica.storage.close()
+    assert len(states) > 8
+    for number, state in enumerate(states):
+        (left := tmp_path / str(number)).mkdir()
+        for name, data in state.items():
+            (left / name).write_bytes(data)
+        checked = CliRunner().invoke(backup, ["check", str(left)])
+        assert (checked.exit_code, checked.stderr) == (0, ""), sorted(state)
