@@ -55,7 +55,8 @@ class FanOut:
                 continue
             for watcher in group.watchers:
                 assert isinstance(watcher, Outbox)
-                watcher.catch_up()
+                if watcher.feeds:
+                    watcher.catch_up()
                 watcher.notify(told)
 
     def _add(self, group: WatcherGroup, event: WatchEvent) -> None:

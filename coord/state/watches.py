@@ -34,9 +34,12 @@ class WatchKind(IntFlag):
 _ONE_SHOT: Final = int(WatchKind.DATA | WatchKind.CHILDREN)
 _RECURSIVE: Final = int(WatchKind.RECURSIVE)
 _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
+_BELOW: Final = 0
+"""In the place of an event on a path: any event below it."""
 
 # Which watches an event reaches on its own path.
 _HEARD_BY: Final = {
+    _BELOW: _RECURSIVE,
     int(EventType.NODE_CREATED): int(WatchKind.DATA | WatchKind.PERSISTENT | WatchKind.RECURSIVE),
     int(EventType.NODE_DELETED): int(
         WatchKind.DATA | WatchKind.CHILDREN | WatchKind.PERSISTENT | WatchKind.RECURSIVE
@@ -70,8 +73,6 @@ FEW_WATCHERS: Final = 8
 _SHARDS: Final = 1024
 """A dictionary stands still whenever it grows: one of all paths would for a third of a second."""
 _SLASH: Final = ord("/")
-_BELOW: Final = 0
-"""In the place of an event on a path: any event below it."""
 
 Key = TypeVar("Key")
 Value = TypeVar("Value")
@@ -79,7 +80,10 @@ Value = TypeVar("Value")
 
 def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
     """Return a copy of a dictionary that has lost most of its entries: it keeps their room."""
-    return dict(entries) if entries.__sizeof__() > 1000 + 100 * len(entries) else entries
+    count = len(entries)
+    if count % 16 == 15 and entries.__sizeof__() > 1000 + 100 * count:  # that call is slow
+        return dict(entries)
+    return entries
 
 
 class _PathIndex:
@@ -92,12 +96,6 @@ class _PathIndex:
     def __init__(self) -> None:
         self.shards: list[dict[bytes, int | dict[int, None]]] = [{} for _ in range(_SHARDS)]
         self.path_count = 0
-
-    def at(self, path: bytes) -> list[int]:
-        here = self.shards[hash(path) % _SHARDS].get(path)
-        if here is None:
-            return []
-        return [here] if isinstance(here, int) else list(here)
 
     def add(self, path: bytes, number: int) -> None:
         shard = self.shards[hash(path) % _SHARDS]
@@ -137,16 +135,16 @@ class _Watches:
 class WatcherGroup:
     """Who hears an event by the watches on one path, in the order in which they came."""
 
-    def __init__(self, watchers: list[Hashable], *, is_large: bool) -> None:
-        self.watchers = watchers
-        self.is_large = is_large
+    __slots__ = ("is_large", "watchers")
+
+    def __init__(self) -> None:
+        self.watchers: list[Hashable] = []
+        self.is_large = False
         """Whether the path has more watchers than `WatchTable.few_watchers`."""
 
 
 def _cost(path: bytes, kinds: int) -> int:
     """Return what watches on one path count for; a recursive one stands in two indexes."""
-    if not kinds:
-        return 0
     return len(path) + (WATCH_BYTES * 3 // 2 if kinds & _RECURSIVE else WATCH_BYTES)
 
 
@@ -190,8 +188,10 @@ class WatchTable:
         """Go through the watched paths and their watchers; the table may change meanwhile."""
         for place in range(_SHARDS):
             for path in list(self._all.shards[place]):
-                if living := self._living(self._all, path):
-                    yield path, tuple([each.watcher for each in living])
+                here = self._all.shards[place].get(path, 0)
+                numbers = [here] if isinstance(here, int) else list(here)
+                if living := [self._by_number[n].watcher for n in numbers if n in self._by_number]:
+                    yield path, tuple(living)
 
     def paths_of(self, watcher: Hashable) -> tuple[bytes, ...]:
         """Return the paths that one connection watches."""
@@ -213,7 +213,7 @@ class WatchTable:
         wanted = kinds | int(watch)
         if wanted == kinds:
             return
-        more_bytes = _cost(path, wanted) - _cost(path, kinds)
+        more_bytes = _cost(path, wanted) - (_cost(path, kinds) if kinds else 0)
         if own.spent_bytes + more_bytes > self._budget_bytes:
             raise QuotaExceeded(f"watches of one connection take over {self._budget_bytes} bytes")
         if self._dropped:
@@ -274,26 +274,32 @@ class WatchTable:
         Many watchers of a path are the same object each time, while no watch there changes.
         """
         groups: list[WatcherGroup] = []
-        self._hear(event, path, groups)
+        here = self._all.shards[hash(path) % _SHARDS].get(path)
+        if here is not None:
+            self._hear(event, path, here, groups)
         if self._recursive_lengths and event != _CHILDREN_CHANGED and path != ROOT:
             for length in self._lengths_above(path):
-                self._hear(_BELOW, path[:length], groups)
+                above = path[:length]
+                here = self._recursive.shards[hash(above) % _SHARDS].get(above)
+                if here is not None:
+                    self._hear(_BELOW, above, here, groups)
         return groups
 
-    def _hear(self, event: int, path: bytes, groups: list[WatcherGroup]) -> None:
-        """Add the group that hears an event by its watches on a path, unless it is empty."""
+    def _hear(
+        self, event: int, path: bytes, here: int | dict[int, None], groups: list[WatcherGroup]
+    ) -> None:
+        """Add the group of those watchers of a path that hear an event, unless it is empty."""
         known = self._groups.get(path) if self._groups else None
         group = None if known is None else known.get(event)
         if group is None:
-            living = self._living(self._recursive if event == _BELOW else self._all, path)
-            if not living:
-                return
-            group = WatcherGroup([], is_large=len(living) > self.few_watchers)
-            if group.is_large:  # forgotten again if a watch is consumed
-                self._groups.setdefault(path, {})[event] = group
-            kinds = _RECURSIVE if event == _BELOW else _HEARD_BY[event]
-            for own in living:
-                if heard := own.kinds[path] & kinds:
+            numbers = [here] if isinstance(here, int) else list(here)
+            group = WatcherGroup()
+            if len(numbers) > self.few_watchers:
+                group.is_large = True
+                self._groups.setdefault(path, {})[event] = group  # until a watch is consumed
+            for number in numbers:
+                own = self._by_number.get(number)
+                if own is not None and (heard := own.kinds[path] & _HEARD_BY[event]):
                     group.watchers.append(own.watcher)
                     if heard & _ONE_SHOT:
                         self._take_away(own, path, heard & _ONE_SHOT)
@@ -321,17 +327,13 @@ class WatchTable:
             lengths.append(len(ROOT))
         return lengths
 
-    def _living(self, index: _PathIndex, path: bytes) -> list[_Watches]:
-        by_number = self._by_number
-        return [by_number[number] for number in index.at(path) if number in by_number]
-
     def _take_away(self, own: _Watches, path: bytes, named: int) -> None:
         """Remove some kinds of a watcher's watches on a path."""
         if self._groups:
             self._groups.pop(path, None)
         kinds = own.kinds[path]
         left = kinds & ~named
-        freed_bytes = _cost(path, kinds) - _cost(path, left)
+        freed_bytes = _cost(path, kinds) - (_cost(path, left) if left else 0)
         own.spent_bytes -= freed_bytes
         self.spent_bytes -= freed_bytes
         self._unlist(own.number, path, kinds, left)
