@@ -5,11 +5,15 @@ looked at; the next request goes on after it, so the replica keeps nothing in be
 lists children in any order, so an answer reads all their names, in slices, and keeps the next ones.
 """
 
+from bisect import bisect_left
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from itertools import accumulate
 from typing import Any, Final
 
 from coord.console.tree import VisibleTree, key_of, text_of
+from coord.operations.queries import next_slice
+from coord.operations.slices import SLICE_BYTES
 from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.tree import DataTree
@@ -18,6 +22,8 @@ FOUND_MAX: Final = 50
 """Paths in one answer."""
 LOOKED_AT_MAX: Final = 20_000
 """Znodes for one answer."""
+LOOKED_AT_BYTES_MAX: Final = 16 << 20
+"""Of their paths: a name may be as long as a request."""
 LISTED_MAX: Final = 2_000_000
 """Names that are read of one znode's children: that takes a second or two."""
 FINISHED_MAX: Final = 500_000
@@ -41,6 +47,7 @@ class TreeSearch:
         self._too_wide: list[str] = []
         self._end = b""
         self._looked_at = self._passed_over = self._listed = self._finished = self._closed = 0
+        self._looked_at_bytes = 0
 
     def answer(self) -> dict[str, Any]:
         """Return what was found, and what was not searched.
@@ -67,6 +74,7 @@ class TreeSearch:
                 continue
             if not (self._last + b"/").startswith(path + b"/"):  # else it has been looked at
                 self._looked_at += 1
+                self._looked_at_bytes += len(path)
                 if self._matches(path.rpartition(b"/")[2]):
                     self._found.append(text_of(path))
                 if self._is_full():
@@ -84,6 +92,7 @@ class TreeSearch:
         return (
             len(self._found) >= FOUND_MAX
             or self._looked_at >= LOOKED_AT_MAX
+            or self._looked_at_bytes >= LOOKED_AT_BYTES_MAX
             or self._finished >= FINISHED_MAX
         )
 
@@ -116,19 +125,26 @@ class TreeSearch:
     ) -> Generator[None, None, list[bytes]]:
         """Return the names from `first` on, in order: more than an answer looks at, or all."""
         kept: list[bytes] = []
-        listed = 0
+        listed, is_full = 0, False
         with closing(self._tree.store.listing(path)) as listing:
-            while listed < LISTED_MAX and (names := listing.take(NAMES_AT_ONCE)):
+            while listed < LISTED_MAX and (names := next_slice(listing, NAMES_AT_ONCE)):
                 listed += len(names)
                 steps_before = self._listed // NAMES_AT_ONCE
-                self._listed += len(names)
+                self._listed += max(len(names), sum(map(len, names)) * NAMES_AT_ONCE // SLICE_BYTES)
                 if only_matches:
                     matches = [*filter(self._matches, names)]
                     self._passed_over += 0 if first else len(names) - len(matches)
                     names = matches
-                is_full = len(kept) > LOOKED_AT_MAX
                 if nearer := [n for n in names if n >= first and not (is_full and n > kept[-1])]:
-                    kept = sorted(kept + nearer)[: LOOKED_AT_MAX + 1]
+                    kept = sorted(kept + nearer)
+                    if (count := _enough_of(kept)) < len(kept):
+                        kept, is_full = kept[:count], True
                 if self._listed // NAMES_AT_ONCE > steps_before:
                     yield
         return kept
+
+
+def _enough_of(names: list[bytes]) -> int:
+    """Return how many of these names fill an answer, if the first has been looked at before."""
+    sizes = list(accumulate(map(len, names[1:LOOKED_AT_MAX])))
+    return 2 + bisect_left(sizes, LOOKED_AT_BYTES_MAX)

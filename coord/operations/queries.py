@@ -159,11 +159,11 @@ def _children(
     return len(names).to_bytes(4, "big") + _packed(names) + stat
 
 
-def next_slice(listing: Listing) -> list[bytes]:
+def next_slice(listing: Listing, count: int = SLICE_NAMES) -> list[bytes]:
     """Return as many values as one slice may have; none when there are no more."""
     values: list[bytes] = []
     size = 0
-    while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, SLICE_NAMES - len(values)))):
+    while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, count - len(values)))):
         values += few
         size += sum(map(len, few))
     return values

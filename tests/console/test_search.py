@@ -70,3 +70,19 @@ def test_what_was_not_searched_is_told(anybody, monkeypatch):
 def test_clients_are_served_while_it_goes_on(anybody, parent, steps):
     request = AdminRequest("/console/search", f"path={parent}&text=none")
     assert len([*anybody.console.page(request)]) >= steps
+
+
+def test_very_long_names_make_more_steps_and_more_answers(monkeypatch):
+    monkeypatch.setattr(search, "LOOKED_AT_BYTES_MAX", 1_000_000)
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(ensemble.leader)
+    paths = [f"/{number:02}{'x' * 200_000}" for number in range(40)]
+    for path in random.Random(1).sample(paths, len(paths)):
+        client.create(path)
+        ensemble.run(20)
+        client.take()
+    visitor = Visitor(console(ensemble, ensemble.leader))
+    assert len([*visitor.console.page(AdminRequest("/console/search", "text=none"))]) >= 2
+    told = answers(visitor, "/", "x")
+    assert [path for each in told for path in each["found"]] == paths
+    assert max(len(each["found"]) for each in told) == 5

@@ -236,3 +236,11 @@ def test_a_tree_lags_when_much_changes_during_a_flush(tree):
     flush.write()
     tree.finish(flush)
     assert not tree.lags()
+
+
+def test_a_long_name_is_several_steps_of_a_subtree(tree):
+    plant(tree)
+    for path, children in ((b"/a", 1), (b"/a/" + b"x" * 500_000, 0)):
+        tree.put(path, STAT.pack(*[0] * 9, children, 0))
+    flush_all(tree, 1)
+    assert len(list(tree.subtree(b"/a"))) > 30
