@@ -7,9 +7,11 @@ import struct
 import subprocess
 import sys
 import time
+import timeit
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from http.client import HTTPConnection
 from itertools import chain, islice
 from pathlib import Path
@@ -90,13 +92,14 @@ def ephemerals(trial: Trial, count: int) -> None:
 
 
 def deep_sets(trial: Trial, levels: int) -> None:
+    """The quickest of five at each depth: a ratio of such short times is mostly noise else."""
     client, took_s = trial.client(), []
     for top, depth in (("/shallow", 10), ("/deep", levels)):
         body = f.text(nest(client, top, depth)) + f.buffer(b"y") + f.int32(-1)
         limit(client, top)
         with trial.measured():
-            pipe(client, [(f.SET_DATA, body)] * 1000)
-        took_s.append(trial.figures.pop("took_s"))
+            sets = partial(pipe, client, [(f.SET_DATA, body)] * 1000)
+            took_s.append(min(timeit.repeat(sets, number=1, repeat=5)))
     trial.figures["times"] = took_s[1] / took_s[0]
     trial.figures["took_s"] = took_s[1]
 
