@@ -759,6 +759,15 @@ class Client(Operations):
         return full
 
 
+class ConnectOptions(Overrides, total=False):
+    """The keyword arguments of `connect`, for what passes them on."""
+
+    instruments: Iterable[Instrument]
+    session: ExportedSession | None
+    open_stream: OpenStream
+    clock: Clock
+
+
 @scope
 async def connect(
     hosts: str | ClientConfig,

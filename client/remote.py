@@ -22,6 +22,7 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from functools import partial, wraps
+from types import GenericAlias
 from typing import Any, ClassVar, NoReturn, get_origin
 
 from coord.client import Answer, Batch, Cache, Client, Snapshot, Transaction
@@ -153,7 +154,10 @@ class Flavour(ABC):
                 members[self.name(name)] = self._method(cls, member)
         if issubclass(cls, AsyncIterator):
             members["__del__"] = _stop
-        return type(cls.__name__, (Remote,), members)
+        if hasattr(cls, "__class_getitem__"):  # for annotations, as Typed[Flags]
+            members["__class_getitem__"] = classmethod(GenericAlias)
+        bases = tuple(filter(None, map(self.remote_class, cls.__bases__)))
+        return type(cls.__name__, bases or (Remote,), members)
 
     def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
         kind = inspect.unwrap(function)

@@ -4,13 +4,18 @@ import random
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
-from typing import Any
+from typing import Unpack
 
 import attrs
 import trio
 
 from coord import jute
-from coord.client import Client, ClientConfig, connect
+from coord.client import (
+    Client,
+    ClientConfig,
+    connect,
+)
+from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
 from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
@@ -77,7 +82,7 @@ class Ensemble:
         *replicas: int,
         chroot: str = "",
         config: ClientConfig | None = None,
-        **options: Any,
+        **options: Unpack[ConnectOptions],
     ) -> AsyncIterator[Client]:
         """Keep a session of a client with these replicas, or with all, while a block runs.
 
@@ -95,8 +100,9 @@ class Ensemble:
                 here = attrs.evolve(here, chroot=config.hosts.chroot)
             hosts = attrs.evolve(config, hosts=here)
         dialer = self._new_dialer()
-        settings = {"open_stream": dialer.open_stream, "clock": trio.current_time, **options}
-        async with connect(hosts, **settings) as zk:
+        options.setdefault("open_stream", dialer.open_stream)
+        options.setdefault("clock", trio.current_time)
+        async with connect(hosts, **options) as zk:
             self._dialers[zk] = dialer
             try:
                 yield zk
@@ -122,12 +128,15 @@ class Ensemble:
         return Dialer(self, self._dialers_made)
 
     async def running(self, dialer: Dialer, replica: int) -> Process | None:
-        """Wait until a client reaches a replica; return its process, None when it does not run."""
+        """Wait until a client reaches a replica; return its process, None when it does not run.
+
+        For the client's own use.
+        """
         await self._loop.until(lambda: self.network.reaches(dialer, replica))
         return self._processes.get(replica)
 
     def meet(self, dialer: Dialer, opcode: int) -> Mishap | None:
-        """A request has arrived at a replica; return what happens to it."""
+        """Return what happens to a request that has arrived. For the client's own use."""
         self.requests[opcode] += 1
         return self._mishaps.take(dialer, opcode)
 
@@ -211,7 +220,7 @@ class Ensemble:
         return process
 
     def link_closed(self) -> None:
-        """A link was closed by a replica; it may be made anew."""
+        """A link was closed by a replica; it may be made anew. For the client's own use."""
         self._cabling.dial_later()
 
     # ---------------------------------------------------------------------------------- sessions
@@ -373,7 +382,7 @@ class Ensemble:
         self,
         task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Run until the scope is cancelled that this starts with.
+        """Run until the scope is cancelled that this starts with. For the client's own use.
 
         A cancellation from outside reaches the clients first, which still have locks to release
         and sessions to close.
