@@ -29,7 +29,7 @@ from coord.duration import seconds_of
 from coord.frozen import frozen
 from coord.lazy import LazyModule, lazy_pattern
 from coord.location import located
-from coord.pem import Renewed, pem_faults
+from coord.pem import Renewed, authorities_in, load_identity, pem_faults
 from coord.textfile import read_toml
 from coord.wire.address import Address, certified_name
 
@@ -330,9 +330,9 @@ class Tls:
         print(context.get_ca_certs())
         """
         try:
-            context = ssl.create_default_context(cafile=self.ca)
+            context = ssl.create_default_context(**authorities_in(self.ca))
             if self.certificate is not None:
-                context.load_cert_chain(self.certificate, self.key, password="")  # or one is asked
+                load_identity(context, self.certificate, self.key)
         except (OSError, ValueError) as error:
             faults = pem_faults(self.certificate, self.key, self.ca)
             told = [f"tls.{name}: {path}: {fault}" for name, path, fault in faults]

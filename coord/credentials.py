@@ -28,7 +28,7 @@ from typing import Any, Final
 import attrs
 
 from coord.frozen import frozen
-from coord.pem import Renewed, pem_faults, reason_of, stamps
+from coord.pem import Renewed, authorities_in, load_identity, pem_faults, reason_of, stamps
 
 CLIENT_AUTH = {
     "none": ssl.CERT_NONE,
@@ -162,7 +162,7 @@ def _authorities(path: Path) -> list[dict[str, Any]]:
     """Return the certificates in a file that may sign others."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with contextlib.suppress(OSError):  # it changes just now: the next look will see
-        context.load_verify_locations(path)
+        context.load_verify_locations(**authorities_in(path))
     return context.get_ca_certs()
 
 
@@ -191,9 +191,9 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
     context.hostname_checks_common_name = False
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0
-    context.load_cert_chain(files.certificate, files.key, password="")
+    load_identity(context, files.certificate, files.key)
     if files.authority is not None:
-        context.load_verify_locations(files.authority)
+        context.load_verify_locations(**authorities_in(files.authority))
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # it need not be self-signed
         context.verify_mode = mode
     return context
@@ -204,7 +204,7 @@ def _tried(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
     if files.authority is None:
         # Clients decide whose certificates they believe: here only its time is looked at.
         dialer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        dialer.load_verify_locations(files.certificate)
+        dialer.load_verify_locations(**authorities_in(files.certificate))
         dialer.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         listener = made.client_listener
     else:

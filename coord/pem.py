@@ -1,13 +1,17 @@
 """Certificates and keys as people have them in files: what is wrong, and when they are renewed.
 
 OpenSSL leaves that to its reader. Of a handshake it gives the name of an alert; of a key with a
-password, of one in DER and of a file that was cut off it says "PEM lib", and no more.
+password, of one in DER and of a file that was cut off it says "PEM lib", and no more. It
+reads ASCII only, while PowerShell writes UTF-16 and Notepad a byte order mark.
 """
 
+import codecs
+import errno
 import math
+import os
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
@@ -20,6 +24,59 @@ _ENCRYPTED: Final = b"ENCRYPTED"
 TRY_AGAIN_S: Final = 1.0
 """Pause between two looks at files that cannot be used: by a clock that is a little slow, a new
 certificate is valid only in a moment, and then the file does not change any more."""
+_NOT_ASCII: Final = bytes([0, *range(128, 256)])
+
+
+def authorities_in(path: Path | None) -> dict[str, Any]:
+    """Return the arguments with which `ssl` trusts the certificates of a file."""
+    text = _narrowed(path)
+    return {"cafile": path} if text is None else {"cadata": text.decode()}
+
+
+def load_identity(context: ssl.SSLContext, certificate: Path, key: Path | None) -> None:
+    """Give a context its certificate and key; raises what `load_cert_chain` does.
+
+    key: None: it is in the file of the certificate.
+    """
+    with ExitStack() as stack:
+        files = [_for_openssl(each, stack) for each in (certificate, key or certificate)]
+        context.load_cert_chain(files[0], files[1], password="")  # or the terminal is asked for one
+
+
+def _narrowed(path: Path | None) -> bytes | None:
+    """Return the text of a PEM file in ASCII; None where OpenSSL should read the file itself.
+
+    PEM has no other characters. So this also reads files whose parts differ in their encoding, as
+    PowerShell's `>>` makes them.
+    """
+    with suppress(OSError):
+        data = path.read_bytes() if path is not None and path.is_file() else b""
+        if b"\0" in data or codecs.BOM_UTF8 in data:
+            text = data.translate(None, _NOT_ASCII)
+            return text if b"-----BEGIN " in text else None
+    return None
+
+
+def _for_openssl(path: Path, stack: ExitStack) -> Path:
+    """Return where OpenSSL can read a file once, until the stack ends.
+
+    `ssl` takes a key from a path only. A pipe has a path, and keeps the key off the disk. Windows
+    has no such path: there the key is in a file of its owner's for that moment.
+    """
+    if (text := _narrowed(path)) is None:
+        return path
+    reader, writer = os.pipe()
+    stack.callback(os.close, reader)
+    with open(writer, "wb", buffering=0) as pipe:
+        if (named := Path(f"/dev/fd/{reader}")).exists():
+            os.set_blocking(writer, False)
+            if pipe.write(text) == len(text):
+                return named
+    from tempfile import TemporaryDirectory  # slow to import, and rarely needed
+
+    copy = Path(stack.enter_context(TemporaryDirectory(prefix="coord-")), "ascii.pem")
+    copy.write_bytes(text)
+    return copy
 
 
 def pem_faults(
@@ -129,11 +186,15 @@ def _stamp(path: Path) -> tuple[int, ...]:
     return (found.st_mtime_ns, found.st_ino, found.st_mode, found.st_uid, found.st_gid)
 
 
+def _content(path: Path) -> bytes:
+    return _narrowed(path) or path.read_bytes()
+
+
 def _file_fault(path: Path, *, is_key: bool) -> str:
     try:
         if is_key:
-            return "" if _KEY in path.read_bytes() else "holds no key in PEM"
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)
+            return "" if _KEY in _content(path) else "holds no key in PEM"
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(**authorities_in(path))
     except ssl.SSLError:
         return "holds no certificate in PEM"
     except OSError as error:
@@ -143,11 +204,15 @@ def _file_fault(path: Path, *, is_key: bool) -> str:
 
 def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    try:  # with a password, else a terminal would be asked for one
-        context.load_cert_chain(certificate, key, password="")
-    except (ssl.SSLError, ValueError) as error:
-        reason, content = getattr(error, "reason", None), key.read_bytes()
-        if reason == "KEY_VALUES_MISMATCH":
+    try:
+        load_identity(context, certificate, key)
+    except (OSError, ValueError) as error:
+        is_piped = getattr(error, "errno", None) == errno.ESPIPE  # `ssl` hides the reason then
+        if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
+            raise
+        reason, content = getattr(error, "reason", None), _content(key)
+        is_usable = _KEY in content and _ENCRYPTED not in content
+        if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
             yield "key", key, f"is not the key of the first certificate in {certificate}"
         elif reason:  # as of a key that is too short to be safe
             yield "certificate", certificate, reason.lower().replace("_", " ")

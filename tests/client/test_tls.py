@@ -1,5 +1,7 @@
 """Encrypted connections: whom a client trusts, by which name, and who it says that it is."""
 
+import tempfile
+
 import pytest
 import trio
 
@@ -80,3 +82,40 @@ async def test_a_server_of_another_authority_or_without_tls_is_refused(fake, tls
     stranger = Authority(tmp_path, "stranger").files("servers", *NAMES, client_auth="none")
     assert await is_refused(fake, served(fake, stranger), tls)
     assert await is_refused(fake, fake.open_stream, tls)
+
+
+ENCODINGS = {
+    "PowerShell's >": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "big-endian": lambda text: f"\ufeff{text}".encode("utf-16-be"),
+    "no mark": lambda text: text.encode("utf-16-le"),
+    "UTF-32": lambda text: text.encode("utf-32"),
+    "two files of Notepad": lambda text: b"# M\xc3\xbcller\n" + text.encode("utf-8-sig"),
+    "PowerShell's >>": lambda text: b"# ours\r\n" + text.encode("utf-16-le"),
+}
+
+
+@pytest.mark.parametrize("encoding", ENCODINGS)
+async def test_files_work_as_windows_writes_them_and_no_key_is_copied_to_disk(
+    fake, authority, tls, encoding, monkeypatch
+):
+    files = authority.files("servers", *NAMES)
+    for path in {*files.paths, tls.certificate, tls.key}:
+        path.write_bytes(ENCODINGS[encoding](path.read_text()))
+    monkeypatch.setattr(tempfile, "tempdir", "/no/such/folder")
+    async with fake.connect(open_stream=served(fake, files), tls=tls) as zk:
+        assert await zk.exists("/") is not None
+
+
+def test_a_file_too_long_for_a_pipe_works_and_leaves_no_copy(tls, tmp_path, monkeypatch):
+    both = tmp_path / "both.pem"
+    both.write_text("#\n" * 2**20 + tls.certificate.read_text() + tls.key.read_text(), "utf-16")
+    (scratch := tmp_path / "scratch").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(scratch))
+    Tls(certificate=both).context()
+    assert not list(scratch.iterdir())
+
+
+def test_the_fault_of_a_file_in_utf_16_is_named(authority, tls):
+    tls.key.write_text(authority.sign("another")[1].read_text(), "utf-16")
+    with pytest.raises(ValueError, match="is not the key of the first certificate"):
+        tls.context()
