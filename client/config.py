@@ -11,7 +11,6 @@ its faults at once, each with the key it is about: a converter reads its value w
 is wrong stays in the field until the object is whole, and then `raise_faults` tells of all.
 """
 
-import logging
 import os
 import re
 import ssl
@@ -24,6 +23,7 @@ import attrs
 import trio
 
 from coord.client.errors import Telling
+from coord.client.logs import LibraryLog
 from coord.client.session import Prove
 from coord.duration import seconds_of
 from coord.frozen import frozen
@@ -439,7 +439,7 @@ SCHEMES = {"zk": False, "zookeeper": False, "tcp": False, "zks": True}
 
 _TRUTHS = {"true": True, "yes": True, "on": True, "1": True}
 _TRUTHS |= {"false": False, "no": False, "off": False, "0": False}
-_log = logging.getLogger("client.config")
+_log = LibraryLog("config")
 
 
 def _credential(value: str | bytes) -> bytes:

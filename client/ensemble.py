@@ -1,11 +1,11 @@
 """Following the members of the ensemble: which servers there are, as /zookeeper/config has it."""
 
-import logging
 import re
 from collections.abc import Callable, Iterator
 
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed
+from coord.client.logs import LibraryLog
 from coord.client.watches import Watch
 from coord.lazy import lazy_pattern
 from coord.wire.address import Address
@@ -16,7 +16,7 @@ CONFIG = "/zookeeper/config"
 SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
 """Its host for other servers, that for clients, if it has one of its own, and their port."""
 
-_log = logging.getLogger("client.ensemble")
+_log = LibraryLog("ensemble")
 
 
 def members(text: str) -> Iterator[Address]:

@@ -26,10 +26,11 @@ import logging
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
+from coord.client.logs import LibraryLog
 from coord.frozen import frozen
 from coord.wire.numbers import EventType, OpCode
 
-_log = logging.getLogger("client.instruments")
+_log = LibraryLog("instruments")
 
 
 class State(enum.Enum):
@@ -224,7 +225,7 @@ class LogInstrument(Instrument):
     """
 
     def __init__(self, logger: logging.Logger | None = None) -> None:
-        self._log = logger if logger is not None else logging.getLogger("client")
+        self._log = logger if logger is not None else LibraryLog()
 
     def request(self, call: Call) -> None:  # noqa: D102
         self._log.debug("#%d %s %s", call.number, call.opcode.name, call.path)

@@ -8,7 +8,6 @@ A body that waits for a thread, or is shielded, hinders nobody, but goes on afte
 named as well.
 """
 
-import logging
 import os
 import sys
 import threading
@@ -21,6 +20,7 @@ from pathlib import Path
 
 import trio
 
+from coord.client.logs import LibraryLog
 from coord.clock import monotonic
 
 PATIENCE_SECONDS = 1.0
@@ -34,7 +34,7 @@ _CLIENT = f"{Path(__file__).parent}{os.sep}"
 _PATIENT = (str(Path(_CLIENT, "bridge.py")), str(Path(_CLIENT, "recipes", "leftovers.py")))
 """What is shielded here: the wait for a body that runs elsewhere, and for what is given back."""
 
-_log = logging.getLogger("client.standstill")
+_log = LibraryLog("standstill")
 
 
 def line_of(thread: int) -> str | None:

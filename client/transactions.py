@@ -11,7 +11,6 @@ come between them, and one that fails hinders none. For the client that is far c
 for each.
 """
 
-import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy
@@ -25,6 +24,7 @@ from coord import jute
 from coord.client.calls import Calls, acls_of, create_flag
 from coord.client.connection import Decode, Pending, refusal
 from coord.client.errors import OutcomeUnknown, ReplyLost
+from coord.client.logs import LibraryLog
 from coord.client.scopes import Forgettable
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
@@ -49,7 +49,7 @@ from coord.wire.requests import (
     SetDataRequest,
 )
 
-_log = logging.getLogger("client.batch")
+_log = LibraryLog("batch")
 
 
 class Paths(Protocol):

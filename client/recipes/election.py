@@ -3,7 +3,6 @@
 Leading itself is a hold, as a lock is: `client.recipes.locks`.
 """
 
-import logging
 import random
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
@@ -15,6 +14,7 @@ import trio
 from attrs.validators import ge, gt
 
 from coord.client.errors import LockLost, ReplyLost
+from coord.client.logs import LibraryLog
 from coord.client.recipes.layouts import ELECTIONS
 from coord.client.recipes.locks import Displaced, Held, Queue
 from coord.client.watch_registry import Waiter
@@ -70,7 +70,7 @@ Result = TypeVar("Result")
 RESIGNED_SECONDS = 1.0
 """How long one that has resigned stays away, so that another one can lead."""
 
-_log = logging.getLogger("client.recipes.election")
+_log = LibraryLog("recipes.election")
 
 
 @define(eq=False)

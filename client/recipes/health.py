@@ -1,6 +1,5 @@
 """Asking again and again whether something works."""
 
-import logging
 from collections.abc import Callable
 from inspect import isawaitable, iscoroutinefunction
 from typing import Any
@@ -8,12 +7,13 @@ from typing import Any
 import attrs
 import trio
 
+from coord.client.logs import LibraryLog
 from coord.frozen import define
 
 CHECK_SECONDS = 10.0
 """How long between two checks."""
 
-_log = logging.getLogger("client.recipes.health")
+_log = LibraryLog("recipes.health")
 
 
 @define

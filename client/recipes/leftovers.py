@@ -8,7 +8,6 @@ so the end of a client waits for that. A client that was killed waits for nothin
 its session gives back what it held.
 """
 
-import logging
 from collections import deque
 from contextlib import suppress
 from functools import partial
@@ -19,6 +18,7 @@ import trio
 
 from coord.client.calls import Calls, once_permitted
 from coord.client.errors import ClientClosed, ReplyLost
+from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import is_of_a_hold
 from coord.client.recipes.multi import MultiFailed
@@ -31,7 +31,7 @@ from coord.wire.requests import GetEphemeralsRequest
 PATIENCE_SECONDS = 1.0
 """How long somebody who leaves waits to see it done, or a third of the timeout if that is less."""
 
-_log = logging.getLogger("client.recipes.leftovers")
+_log = LibraryLog("recipes.leftovers")
 
 
 @define(eq=False)

@@ -12,7 +12,6 @@ the guard records that number for all who come after.
 The guard goes `QUIET_MS` after the last Go program whose znode was deleted had reason to list.
 """
 
-import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
@@ -21,6 +20,7 @@ import trio
 
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed, ReplyLost
+from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import LOCKS, Contender, Layout, is_surely_go, may_be_go
 from coord.client.recipes.leftovers import Leftover
@@ -55,7 +55,7 @@ AT_ONCE = 500
 SESSIONS_MAX = 32
 """Sessions of Go programs that a guard remembers."""
 
-_log = logging.getLogger("client.recipes.strays")
+_log = LibraryLog("recipes.strays")
 
 
 def may_hold(queue: list[Contender], names: list[str]) -> list[Contender]:

@@ -28,7 +28,6 @@ many buckets, of a thousand entries each. An entry may be worked on more than on
 is lost; who needs the work's effect exactly once writes it with `claim.finish()`.
 """
 
-import logging
 import random
 import uuid
 from collections.abc import AsyncIterator
@@ -41,6 +40,7 @@ import trio
 from coord.client.calls import Calls
 from coord.client.connection import Decode
 from coord.client.errors import ClientClosed, LockLost, ReplyLost
+from coord.client.logs import LibraryLog
 from coord.client.recipes import multi, once
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.recipes.lines import Lines
@@ -65,7 +65,7 @@ from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResu
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, DeleteRequest, ErrorReply, SetDataReply
 
-_log = logging.getLogger("client.recipes.work_queue")
+_log = LibraryLog("recipes.work_queue")
 
 
 def _tell_of_death(calls: Calls, name: str, bucket: "Bucket", attempts: int) -> None:

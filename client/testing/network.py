@@ -10,9 +10,10 @@ from collections.abc import Callable
 
 import trio
 
+from coord.client.logs import LibraryLog
 from coord.client.testing.loop import Loop
 
-LOG = logging.getLogger("client.testing")
+LOG = LibraryLog("testing")
 
 Party = object
 """Who can be cut off: a replica, by its id, or a client."""
