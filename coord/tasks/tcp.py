@@ -1,6 +1,7 @@
 """What the kernel is asked of a TCP connection, be it with TLS or without."""
 
 import socket
+import sys
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +12,8 @@ NOT_SENT_BYTES: Final = 128 << 10
 reply to a ping waits behind them for longer than its client does."""
 PROBE_S: Final = 1
 """A connection on which nothing was said for so long is probed, and again after as long."""
+_UNNAMED: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
+"""Options that the kernel has, and a Python built for older ones does not name, as conda's."""
 
 
 def limit_unsent(stream: Stream) -> None:
@@ -37,7 +40,7 @@ def limit_silence(stream: Stream, limit_ms: int) -> None:
 
 def _ask(stream: Stream, option: str, value: int, level: int = socket.IPPROTO_TCP) -> None:
     """Set an option if the system has it. macOS refuses all once the other side has reset."""
-    if hasattr(socket, option):
+    if number := getattr(socket, option, _UNNAMED.get(option)):
         sock = stream.socket if isinstance(stream, TlsSocket) else stream
         with suppress(OSError):
-            sock.setsockopt(level, getattr(socket, option), value)
+            sock.setsockopt(level, number, value)
