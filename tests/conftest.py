@@ -78,6 +78,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="run the tests of the client against three real servers of this kind",
     )
     parser.addoption(
+        "--quick",
+        action="store_true",
+        help=f"leave out {', '.join(sorted(LONG))}, and what needs ZooKeeper",
+    )
+    parser.addoption(
         "--like", choices=SYSTEMS, help="hide from coord, in every process, what this system lacks"
     )
 
@@ -90,12 +95,18 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
         config.option.numprocesses = 0
 
 
+def is_long(item: pytest.Item) -> bool:
+    return bool(LONG & set(item.nodeid.split("/")))
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Part of the protocol of pytest: long tests first, and mark what needs Debian's package."""
-    items.sort(key=lambda item: not LONG & set(item.nodeid.split("/")))
+    items.sort(key=lambda item: not is_long(item))
     for item in items:
         if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
             item.add_marker("zookeeper")
+    if config.getoption("--quick"):
+        items[:] = [x for x in items if not (is_long(x) or x.get_closest_marker("zookeeper"))]
 
 
 class Scopes(LoadScopeScheduling):
