@@ -12,19 +12,20 @@ their own: a session lives on while the loop is busy.
 import asyncio
 import logging
 import sys
-import threading
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial, wraps
 from inspect import isawaitable
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, Unpack, cast
+from weakref import ref
 
 from outcome import Error, Outcome, Value, acapture
 
 from coord import client
 from coord.client import connect as connect_in_trio
 from coord.client import standstill
+from coord.client.askers import Asker, note_parent
 from coord.client.bridge import (
     Abandoned,
     Block,
@@ -37,8 +38,12 @@ from coord.client.bridge import (
     take_back,
     trio_thread,
 )
+from coord.client.config import ClientConfig, Overrides
+from coord.client.ending import PROCESS
+from coord.client.errors import CLOSED, ClientClosed
 from coord.client.remote import Flavour, Remote
 from coord.client.scopes import Enterable
+from coord.client.shared import EarlySharing, shared_class
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -61,6 +66,10 @@ class Answers:
     """What the thread has for a task of this loop."""
 
     def __init__(self) -> None:
+        self.move_here()
+
+    def move_here(self) -> None:
+        """Have what comes from now on in the loop that runs."""
         try:
             self._loop = asyncio.get_running_loop()
         except RuntimeError:
@@ -121,12 +130,48 @@ async def _wait(
     """
     try:
         while isinstance(outcome := await answers.get(), Visit):
+            await _halt_at_exit(give_up)
             await outcome.run()
     except asyncio.CancelledError:
         give_up()
         refuse(await ended.end(sys.maxsize))
         raise
+    await _halt_at_exit(give_up)
+    if isinstance(outcome, Error) and outcome.error.args == (CLOSED,):
+        raise ClientClosed(
+            f"{CLOSED}: its block has ended, as a generator's does with its event loop. For one"
+            " client in several loops use client.asyncio.shared()"
+        )
     return outcome.unwrap()
+
+
+async def _halt_at_exit(give_up: Callable[[], object]) -> None:
+    """Go no further in a thread that Python is about to stop; a holder goes on, to be told."""
+    if PROCESS.stops_caller:
+        within = _inside.get(asyncio.current_task(), ())
+        if not any(each.body.holds for each in within):
+            give_up()
+            _halted.append(never := asyncio.Event())
+            await never.wait()
+
+
+_halted: list[asyncio.Event] = []
+"""Keeps the tasks that wait for the end of the process from being collected."""
+
+
+class TaskAsker(Asker):
+    """A task of asyncio."""
+
+    def _is_alone(self) -> bool:
+        task = self.who
+        return (
+            super()._is_alone()
+            and task is not None
+            and asyncio.all_tasks(task.get_loop()) <= {task}
+        )
+
+    def _find(self, who: Any) -> tuple[str, str | None]:
+        return f"task {who.get_name()}", standstill.line_awaited(who.get_coro())
 
 
 _inside: dict[asyncio.Task[Any] | None, tuple["TaskBody", ...]] = {}
@@ -141,11 +186,13 @@ def _bodies(task: asyncio.Task[Any] | None) -> list[Body]:
 class TaskBody:
     """A body that runs in a task of this loop, while one of the thread waits for its end."""
 
-    def __init__(self, thread: TrioThread) -> None:
+    def __init__(self, thread: TrioThread, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.thread = thread
         self._task: asyncio.Task[Any] | None = None
-        """The task that it runs in, from its beginning to its end."""
-        self._loop: asyncio.AbstractEventLoop | None = None
+        """The task that it runs in, from its beginning until one of them ends."""
+        self._handles: list[ref[Any]] = []
+        """What the program has of a block, by which another task may go on with it."""
+        self._loop = loop
         """That of the task; None before anybody waits for it to begin."""
         self._requests = 0
         self.is_cancelled = False
@@ -158,23 +205,20 @@ class TaskBody:
 
     def begin(self, value: Any) -> Any:
         """Begin with what the thread has for it; return that as it is here."""
-        self.body.runs_in = threading.get_ident()
+        self.body.begin(value)
         self._task, self._loop = asyncio.current_task(), asyncio.get_running_loop()
         self._requests = _requests()
         _inside[self._task] = (*_inside.get(self._task, ()), self)
+        note_parent(self._task)
         if self.body.is_over:
             self._cancel()  # when it had to end there was no task yet
         return ASYNCIO.wrap(value, self.thread)
 
     def end(self, outcome: Outcome[Any]) -> None:
         """End, perhaps as it had to."""
-        task, self._task = self._task, None
-        assert task is not None
-        if others := tuple(each for each in _inside.pop(task, ()) if each is not self):
-            _inside[task] = others
-        task.remove_done_callback(self._is_left_by)
+        task = self._leave_task()
         # As asyncio.timeout has it: who else wants to cancel the task is not passed over.
-        is_ours = self.is_cancelled and task.uncancel() <= self._requests
+        is_ours = task is not None and self.is_cancelled and task.uncancel() <= self._requests
         if is_ours and isinstance(getattr(outcome, "error", None), asyncio.CancelledError):
             outcome = Error(Abandoned())
         self.body.end(outcome)
@@ -191,16 +235,35 @@ class TaskBody:
         else:
             self.end(await acapture(call))
 
-    def _is_left_by(self, _task: object) -> None:
-        """Hear that the task has ended, and the body has not."""
-        _log.warning(
-            "a block was entered in a task of its own, so nothing cancels its body when what it"
-            " holds is lost: enter it within asyncio.timeout(), not with asyncio.wait_for()"
-        )
+    def outlive_task(self, *handles: object) -> None:
+        """Go on after the end of the task, for as long as the program has one of these."""
+        assert self._task is not None
+        self._handles = [ref(each) for each in handles]
+        self._task.add_done_callback(self._is_left_by)
+
+    def _leave_task(self) -> asyncio.Task[Any] | None:
+        task, self._task = self._task, None
+        if task is not None:
+            if others := tuple(each for each in _inside.pop(task, ()) if each is not self):
+                _inside[task] = others
+            task.remove_done_callback(self._is_left_by)
+        return task
+
+    def _is_left_by(self, task: asyncio.Task[Any]) -> None:
+        """Hear that the task has ended, and the body has not. That of a fixture does, too."""
+        self._leave_task()
+        function = getattr(task.get_coro(), "__name__", "")
+        if self.body.holds and function in ("__aenter__", "enter_async_context"):
+            _log.warning(
+                "a block was entered in a task of its own, so nothing cancels its body when what it"
+                " holds is lost: enter it within asyncio.timeout(), not with asyncio.wait_for()"
+            )
 
     def _is_gone(self) -> bool:
         if self._loop is None or not self._loop.is_closed():
             return False
+        if self._task is None and any(each() is not None for each in self._handles):
+            return False  # it was passed on, as from one `asyncio.run` to the next
         _inside.pop(self._task, None)  # nothing else will
         return True
 
@@ -212,6 +275,12 @@ class TaskBody:
         if (task := self._task) is not None:
             with suppress(RuntimeError):  # the loop was closed
                 task.get_loop().call_soon_threadsafe(self._cancel)
+        elif self._handles and self.body.holds and PROCESS.ended_by is None:
+            _log.warning(
+                "the hold of %s is lost, and nothing is cancelled, for the task that entered its"
+                " block has ended: write with held.client, or call held.check() first",
+                self.body.holds[0].path,
+            )
 
     def _cancel(self) -> None:
         if self._task is not None and not self.is_cancelled:
@@ -219,32 +288,37 @@ class TaskBody:
             self._task.cancel()
 
 
-class TaskScope(TaskBody, Enterable):
-    """A block: entered and left here, and in the clients' thread all the while."""
+class TaskScope(Enterable):
+    """A block: entered and left here, and in the clients' thread all the while.
+
+    The thread does not refer to it, so its body can tell whether the program still does.
+    """
 
     def __init__(
         self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
     ) -> None:
-        super().__init__(thread)
+        self._thread = thread
         self._enter = enter
+        self._is_open = False
 
     async def __aenter__(self) -> Any:
         self.use()
         entered, self._ended = Answers(), Answers()
-        self._loop = asyncio.get_running_loop()
+        self._inside = inside = TaskBody(self._thread, asyncio.get_running_loop())
         tells = (entered.put, self._ended.put)
-        task = asyncio.current_task()
-        self._block = Block(self.body, self._enter, tells, task, _bodies(task))
+        self._asker = TaskAsker(task := asyncio.current_task())
+        self._asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
+        self._block = Block(inside.body, self._enter, tells, self._asker, _bodies(task))
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended)
-        if (lost := loss_in(value, self.thread)) is not None:
-            self.body.end(Error(Abandoned()))  # no body has run, so nothing of it is done
+        if (lost := loss_in(value, self._thread)) is not None:
+            inside.body.end(Error(Abandoned()))  # no body has run, so nothing of it is done
             await self._ended.end(_requests(), self._hurry)
             raise lost
-        wrapped = self.begin(value)
-        held = value if isinstance(value, tuple) else (value,)
-        if self._task is not None and any(hasattr(each, "lose") for each in held):
-            self._task.add_done_callback(self._is_left_by)
+        wrapped = inside.begin(value)
+        self._is_open, self._requests = True, _requests() - inside.is_cancelled
+        given = wrapped if isinstance(wrapped, tuple) else (wrapped,)
+        inside.outlive_task(self, *(each for each in given if isinstance(each, Remote)))
         return wrapped
 
     async def __aexit__(
@@ -253,9 +327,15 @@ class TaskScope(TaskBody, Enterable):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        if self._task is None:
+        if not self._is_open:
             return False  # it was left before, or never entered
-        self.end(Value(None) if error is None else Error(error))
+        self._is_open = False
+        if kind is not GeneratorExit and asyncio.current_task() is not self._asker.who:
+            self._requests = _requests()
+            self._ended.move_here()
+            if self._block.life.outcome is not None:
+                self._ended.put(self._block.life.outcome)
+        self._inside.end(Value(None) if error is None else Error(error))
         outcome = await self._ended.end(self._requests, self._hurry)
         if isinstance(outcome, Error) and not is_own(outcome, error):
             raise outcome.error
@@ -264,7 +344,7 @@ class TaskScope(TaskBody, Enterable):
         return isinstance(outcome, Value)
 
     def _hurry(self) -> None:
-        self.thread.later(standstill.PATIENCE_SECONDS, self._block.life.stop)
+        self._thread.later(standstill.PATIENCE_SECONDS, self._block.life.stop)
 
 
 class Asyncio(Flavour):
@@ -289,7 +369,7 @@ class Asyncio(Flavour):
         make: Callable[..., Errand],
     ) -> Any:
         thread, answers, task = remote._thread, Answers(), asyncio.current_task()  # noqa: SLF001
-        errand = make(thread, function, answers.put, task, _bodies(task))
+        errand = make(thread, function, answers.put, TaskAsker(task), _bodies(task))
         errand.start()
         refuse = partial(take_back, thread, function)
         return self.wrap(await _wait(answers, errand.cancel, answers, refuse), thread)
@@ -332,6 +412,29 @@ ASYNCIO = Asyncio()
 def connect(*arguments: Any, **settings: Any) -> Any:
     """Keep a session while a block runs: see `client.connect`."""
     return ASYNCIO.block(trio_thread(), partial(connect_in_trio, *arguments, **settings))
+
+
+class SharedAsyncioClient(EarlySharing, shared_class(ASYNCIO)):  # type: ignore[misc]
+    """A client without a block, for any event loop."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return shared, (self._config,)  # another process has one of its own
+
+
+def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> client.Client:
+    """Return the client that all event loops of this process share for these settings.
+
+        zk = client.asyncio.shared("host:2181")
+
+        async def view(request):
+            async with zk.lock("/locks/orders"):
+                ...
+
+    For programs that run one loop after another, as Django's async views under WSGI, Celery's tasks
+    and notebooks. There is no block. It connects at its first use, without blocking the loop, again
+    after a fork, and closes the session when the process ends.
+    """
+    return cast("client.Client", SharedAsyncioClient.of(hosts, overrides))
 
 
 def entered(

@@ -14,6 +14,7 @@
 
 import logging
 import os
+import select
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Sequence
@@ -27,8 +28,9 @@ import trio
 from outcome import Error, Outcome, Value, capture
 
 from coord.client import Answer, Held, Lease, standstill
+from coord.client.askers import ASKER, Asker
+from coord.client.ending import PROCESS, THREAD_NAME
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
-from coord.client.recipes.lines import ASKER
 from coord.client.watches import Iteration
 from coord.clock import steady_trio
 from coord.frozen import define, frozen
@@ -55,6 +57,24 @@ class Abandoned(BaseException):
 def is_abandoned(outcome: Outcome[Any]) -> bool:
     """Whether it was cancelled before it was done."""
     return isinstance(outcome, Error) and isinstance(outcome.error, Abandoned)
+
+
+def refuse_green(module: str) -> None:
+    """Raise RuntimeError where gevent or eventlet has patched `thread` or `select`.
+
+    Trio cannot run then, and a greenlet that waited for the clients would stop all others.
+    """
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent is not None and gevent.is_module_patched(module.replace("thread", "threading")):
+        name = "gevent"
+    elif eventlet is not None and eventlet.is_monkey_patched(module):
+        name = "eventlet"
+    else:
+        return
+    raise RuntimeError(
+        f"this client needs real threads, and {name} has patched the process: use workers with"
+        f" threads (gunicorn -k gthread, celery -P threads), or kazoo with its handler for {name}"
+    )
 
 
 @frozen(eq=False)
@@ -86,10 +106,13 @@ class TrioThread:
             except BaseException as error:  # as without a free file descriptor
                 if is_running:
                     raise
-                error.add_note("the clients need a thread that runs Trio, which gevent prevents")
+                error.add_note("the clients need a thread that runs Trio")
                 begun.put(Error(error))
 
-        threading.Thread(target=run, name="coord client", daemon=True).start()
+        refuse_green("thread")
+        if not hasattr(select, "epoll") and not hasattr(select, "kqueue"):
+            refuse_green("select")
+        threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
         return begun.get().unwrap()
 
     @property
@@ -124,7 +147,8 @@ class TrioThread:
         self.spawn(call, Context())
 
     def demand_another(self) -> None:
-        """Raise RuntimeError in this very thread."""
+        """Raise RuntimeError where the caller must not wait: in this thread, or a green one."""
+        refuse_green("thread")
         if self.is_current:
             raise RuntimeError("what the clients call in their own thread would wait for itself")
 
@@ -154,10 +178,16 @@ def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
         thread.soon(function.args[0].take_back, outcome.value)
 
 
+def holds_in(value: Any) -> list[Held | Lease]:
+    """Return the holds in what a body gets."""
+    values = value if isinstance(value, tuple) else (value,)
+    return [each for each in values if isinstance(each, Held | Lease)]
+
+
 def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     """Return the error of a hold that is lost, if there is one in what a body gets."""
-    for each in value if isinstance(value, tuple) else (value,):
-        if isinstance(each, Held | Lease) and thread.ask(each.seconds_left) <= 0:
+    for each in holds_in(value):
+        if thread.ask(each.seconds_left) <= 0:
             return LockLost(each.path, each.token, each.lost or "its proof is too old")
     return None
 
@@ -200,6 +230,8 @@ class Body:
     """Whether it has to end."""
     runs_in: int = attrs.field(default=0, init=False)
     """The thread where it runs, or its loop."""
+    holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
+    """Those that it has begun with."""
     _waits_for: "set[Errand]" = attrs.field(factory=set, init=False)
     _end: Outcome[Any] | None = attrs.field(default=None, init=False)
     _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -208,6 +240,12 @@ class Body:
     def has_ended(self) -> bool:
         """Whether it has told how it ended."""
         return self._end is not None
+
+    def begin(self, value: Any) -> None:
+        """Begin in the calling thread, with what it gets."""
+        self.runs_in, self.holds = threading.get_ident(), holds_in(value)
+        for each in self.holds:
+            PROCESS.runs_in[each] = threading.current_thread()
 
     def end(self, outcome: Outcome[Any]) -> None:
         """Tell how it ended, once; Abandoned when it did as it had to. More calls do no harm."""
@@ -225,8 +263,10 @@ class Body:
             with trio.CancelScope(shield=True):
                 with trio.move_on_after(standstill.PATIENCE_SECONDS):
                     await self._until_ended()
-                if not self._ended.is_set() and (
-                    line := standstill.line_of(self.runs_in) or self._line()
+                if (
+                    not self._ended.is_set()
+                    and PROCESS.ended_by is None
+                    and (line := standstill.line_of(self.runs_in) or self._line())
                 ):
                     _log.warning(
                         "what a body holds is lost, but the body goes on, at %s:"
@@ -284,7 +324,7 @@ class Errand:
     _function: Callable[[], Awaitable[Any]]
     _tell: Tell
     """Hears of the outcome when everything has been cleaned up."""
-    _asker: object
+    _asker: Asker
     """Who waits: a thread, or a task of another kind."""
     _within: Sequence[Body] = ()
     """The bodies that wait for it: it ends with them."""
@@ -402,7 +442,7 @@ class Block:
         body: Body,
         enter: Callable[[], AbstractAsyncContextManager[Any]],
         tells: tuple[Tell, Tell],
-        asker: object,
+        asker: Asker,
         within: Sequence[Body] = (),
     ) -> None:
         """Two hear of it: of what the body gets, or why there is no body; and of the end."""

@@ -24,6 +24,7 @@ from coord.client.cache import Cache, open_cache
 from coord.client.calls import Calls
 from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
 from coord.client.connection import PendingRequest
+from coord.client.ending import PROCESS
 from coord.client.ensemble import follow
 from coord.client.errors import Away
 from coord.client.events import Event, Events, FilledEvents, Resynced
@@ -867,7 +868,7 @@ async def _background(
     A cancellation from outside reaches the body first: locks are released, and the session is
     closed, over the connection these tasks keep. All of that is limited in time.
     """
-    with trio.CancelScope(shield=True):
+    with trio.CancelScope(shield=True), PROCESS.housing(loop):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(loop.run)
             task_status.started(nursery)

@@ -92,6 +92,8 @@ class Waiting:
 class SessionLoop:
     """Owns the connection and the session, one of each at a time."""
 
+    _was_connected = False
+
     def __init__(self, settings: ConnectSettings, watches: WatchRegistry) -> None:
         self.settings = settings
         self.watches = watches
@@ -114,10 +116,10 @@ class SessionLoop:
         self._told_state = State.AWAY
         self.since = trio.current_time()
         """Since when there is a connection, or none, by Trio's clock."""
+        self.leases: set[Any] = set()  # whose blocks run: the end of the process takes them
         self.is_ending = False
         """Whether the end has begun: nothing can be held any more."""
         self._connection: SessionConnection | None = None
-        self._was_connected = False
         self._refusal: Exception | None = None
         """Why no more requests are taken; those that wait already go on."""
         self._failure: Exception | None = None

@@ -1,30 +1,35 @@
-"""One client for all threads of a process: connected at its first use, and anew after a fork.
+"""One client for a whole process: connected at its first use, and anew after a fork.
 
-Closed at the end of the process, unless a thread still holds something: that is left to expire with
-the session, for nobody shall be let in beside a body that has not ended.
+`client.ending` closes it at the end of the process.
 """
 
-import atexit
 import os
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial, wraps
-from typing import Any, Unpack, get_origin, get_type_hints
+from typing import Any, Self, Unpack, get_origin, get_type_hints
 
 import attrs
+import trio
+from outcome import Value
 
-from coord.client import Away, Client, ClientConfig, connect, threads
+from coord.client import Away, Client, ClientConfig, connect, ending
 from coord.client.bridge import TrioThread, trio_thread
+from coord.client.client import running
 from coord.client.config import Overrides
+from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
+
+LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)
+"""What a shared client gives for a path without connecting."""
 
 
 class _Lasting:
     """What a shared client gives for a path: as the client, it connects when it is used."""
 
-    def __init__(self, client: "SharedClient", make: Callable[[Client], Any]) -> None:
+    def __init__(self, client: "Sharing", make: Callable[[Client], Any]) -> None:
         self._client = client
         self._make = make
         self._made: tuple[Client, Any] | None = None
@@ -43,23 +48,37 @@ class _Lasting:
     __repr__ = object.__repr__  # which asks no server
 
 
-def _lasting(function: Callable[..., Any]) -> Callable[..., Any]:
+def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., Any]:
     """Return a method of the shared client that is this one of Client, whose result may last."""
     made = get_type_hints(function)["return"]
-    remote = THREADS.remote_class(get_origin(made) or made)
+    remote = flavour.remote_class(get_origin(made) or made)
     assert remote is not None
     cls = type(remote.__name__, (_Lasting, remote), {"__doc__": remote.__doc__})
 
     @wraps(function)
-    def method(client: "SharedClient", *arguments: Any, **options: Any) -> Any:
+    def method(client: "Sharing", *arguments: Any, **options: Any) -> Any:
         return cls(client, lambda target: function(target, *arguments, **options))
 
-    method.__doc__ = THREADS.explain(function.__doc__)
+    method.__doc__ = flavour.explain(function.__doc__)
     return method
 
 
-class SharedClient(THREADS.remote_class(Client)):  # type: ignore[misc]  # made at run time
-    """A client without a block."""
+def shared_class(flavour: Flavour) -> Any:
+    """Return the methods that a shared client has in a flavour, as a class."""
+    remote = flavour.remote_class(Client)
+    assert remote is not None
+    return type("Client", (remote,), {each.__name__: _lasting(flavour, each) for each in LASTING})
+
+
+class Sharing:
+    """Opens the session of a shared client, in a block that no caller is in."""
+
+    @classmethod
+    def of(cls, hosts: str | ClientConfig, overrides: Overrides) -> Self:
+        """Return the one for these settings."""
+        config = attrs.evolve(ClientConfig.of(hosts), **overrides)
+        found: Self = _clients.setdefault((cls, config), cls(config))
+        return found
 
     def __init__(self, config: ClientConfig) -> None:
         self._config = config
@@ -71,16 +90,6 @@ class SharedClient(THREADS.remote_class(Client)):  # type: ignore[misc]  # made 
         self._opened: tuple[ThreadScope, Client] | None = None
 
     __repr__ = object.__repr__  # which asks no server
-
-    barrier = _lasting(Client.barrier)
-    counter = _lasting(Client.counter)
-    fence = _lasting(Client.fence)
-    queue = _lasting(Client.queue)
-    typed = _lasting(Client.typed)
-    value = _lasting(Client.value)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return shared, (self._config,)  # another process has one of its own
 
     @property
     def _thread(self) -> TrioThread:
@@ -95,26 +104,55 @@ class SharedClient(THREADS.remote_class(Client)):  # type: ignore[misc]  # made 
         if not self._opening.acquire(timeout=-1 if left is None else left):
             raise TimeoutError("there is no session yet")
         try:
-            if self._opened is None:
-                scope = THREADS.block(trio_thread(), partial(connect, self._config))
+            if (opened := self._opened) is None:
+                scope = THREADS.block(trio_thread(), self._connect)
                 scope.use()
                 # Its tasks outlive the caller: they have nothing of its context.
-                self._opened = scope, scope.open(Context())
-            return self._opened
+                self._opened = opened = scope, scope.open(Context())
+            return opened
         finally:
             self._opening.release()
 
+    def _connect(self) -> AbstractAsyncContextManager[Client]:
+        return connect(self._config)
+
     def close(self) -> None:
         """Close the session, if there is one and nothing is held in it."""
-        if self._opened is not None:
-            scope, client = self._opened
+        if (opened := self._opened) is not None:
+            scope, client = opened
             with suppress(Away):  # only servers that give no session were found
                 if client.session.holds:
                     return
             scope.__exit__(None, None, None)
 
 
-_clients: dict[ClientConfig, SharedClient] = {}
+class EarlySharing(Sharing):
+    """Has its client before there is a connection, so that no event loop is blocked."""
+
+    @asynccontextmanager
+    async def _connect(self) -> AsyncIterator[Client]:
+        async def await_connection() -> None:
+            try:
+                await zk._calls.loop.connected()  # noqa: SLF001
+            except Exception:  # noqa: BLE001  (the requests that wait raise it)
+                while self._opened is None:  # noqa: ASYNC110  (another thread is about to set it)
+                    await trio.sleep(0.01)
+                (scope, _), self._opened = self._opened, None  # the next use tries again
+                scope.body.end(Value(None))
+
+        async with running(self._config) as zk:
+            zk._nursery.start_soon(await_connection)  # noqa: SLF001
+            yield zk
+
+
+class SharedClient(Sharing, shared_class(THREADS)):  # type: ignore[misc]  # made at run time
+    """A client without a block."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return shared, (self._config,)  # another process has one of its own
+
+
+_clients: dict[tuple[type, ClientConfig], Any] = {}
 
 
 def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> Any:
@@ -127,17 +165,15 @@ def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> Any:
                 ...
 
     For request handlers and modules: there is no block. It connects at its first use, which waits
-    until there is a session, again after a fork, and closes the session when the process ends; that
-    of a child of `multiprocessing` expires. Such a child may be given the client, too. Queues,
-    counters and whatever else it gives for a path may stand in a module as well.
+    until there is a session, again after a fork, and closes the session when the process ends. A
+    child of `multiprocessing` may be given the client, too. Queues, counters and whatever else it
+    gives for a path may stand in a module as well.
     """
-    config = attrs.evolve(ClientConfig.of(hosts), **overrides)
-    return _clients.setdefault(config, SharedClient(config))
+    return SharedClient.of(hosts, overrides)
 
 
 def _close_all() -> None:
-    threads.is_process_over = True
-    for client in _clients.values():
+    for client in list(_clients.values()):
         client.close()
 
 
@@ -146,6 +182,6 @@ def _forget_all() -> None:
         client.forget()
 
 
-atexit.register(_close_all)
+ending.CLOSERS.append(_close_all)
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_all)

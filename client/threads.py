@@ -8,6 +8,7 @@ So from the moment the clients' thread is asked for something, whatever is raise
 """
 
 import re
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
@@ -20,6 +21,7 @@ from weakref import ref
 
 from outcome import Error, Outcome, Value, capture
 
+from coord.client.askers import Asker, ThreadAsker, note_parent
 from coord.client.bridge import (
     Abandoned,
     Block,
@@ -32,6 +34,7 @@ from coord.client.bridge import (
     loss_in,
     take_back,
 )
+from coord.client.ending import PROCESS
 from coord.client.remote import Flavour, Remote
 from coord.client.scopes import Enterable
 from coord.clock import monotonic
@@ -44,8 +47,8 @@ Answers = SimpleQueue[Outcome[Any] | Visit]
 _inside: ContextVar[tuple["ThreadBody", ...]] = ContextVar("_inside", default=())
 """The bodies that the caller is in, the outermost first."""
 
-_deadline: ContextVar[float | None] = ContextVar("_deadline", default=None)
-"""When the caller waits no longer."""
+_deadlines: ContextVar[tuple[list[float], ...]] = ContextVar("_deadlines", default=())
+"""When the caller waits no longer. A block empties its own, in whichever thread it ends."""
 
 
 class Ended(Exception):  # noqa: N818  (it says what happened)
@@ -66,20 +69,20 @@ def fail_after(seconds: float) -> Iterator[None]:
 
     What was waited for is given up, and leaves nothing behind. Only calls of this library end so.
     """
-    before, deadline = _deadline.get(), monotonic() + seconds
-    _deadline.set(deadline if before is None else min(before, deadline))
+    deadline = [monotonic() + seconds]
+    _deadlines.set((*filter(None, _deadlines.get()), deadline))
     try:
         yield
     finally:
-        _deadline.set(before)
+        deadline.clear()
 
 
 _asker = threading.local()
 """As whom a thread waits in `client.recipes.lines`."""
 
 
-def _waits_as() -> object:
-    return getattr(_asker, "who", None) or threading.current_thread()
+def _waits_as() -> Asker:
+    return ThreadAsker(threading.current_thread(), getattr(_asker, "who", None))
 
 
 def _disown() -> None:
@@ -87,14 +90,10 @@ def _disown() -> None:
     _asker.who = object()
 
 
-is_process_over = False
-"""Whether nothing is left of the program but threads that end with it."""
-
-
 def seconds_left() -> float | None:
     """Return for how long the caller still waits; None: for as long as it takes."""
-    deadline = _deadline.get()
-    return None if deadline is None else max(0.0, deadline - monotonic())
+    deadlines = [at for each in _deadlines.get() for at in each]
+    return max(0.0, min(deadlines) - monotonic()) if deadlines else None
 
 
 class ThreadBody:
@@ -114,8 +113,9 @@ class ThreadBody:
 
     def begin(self, value: Any) -> Any:
         """Begin with what the thread has for it; return that as it is here."""
-        self.body.runs_in = threading.get_ident()
+        self.body.begin(value)
         self._value = value
+        note_parent(threading.current_thread())
         _inside.set((*_around(), self))
         wrapped = THREADS.wrap(value, self.thread)
         for each in wrapped if isinstance(wrapped, tuple) else (wrapped,):
@@ -155,7 +155,12 @@ class ThreadBody:
 
     def _tell(self, function: Callable[[], object]) -> None:
         if self.body.is_over:
-            threading.Thread(target=function, name="lock lost", daemon=True).start()
+            try:
+                threading.Thread(target=function, name="lock lost", daemon=True).start()
+            except RuntimeError:  # Python 3.12 starts no thread at exit
+                if PROCESS.ended_by is None:
+                    raise
+                PROCESS.news.put(function)
         else:
             self._told.append(function)
 
@@ -212,7 +217,7 @@ class ThreadScope(ThreadBody, Enterable):
         self.exit: ref[Callable[..., bool]] | None = None
         """What the `with` statement has of it."""
 
-    def open(self, context: Context | None = None) -> Any:
+    def open(self, context: Context | None = None, asker: Asker | None = None) -> Any:
         """Enter, and return what the thread has for the body, which has not begun.
 
         context: that of the tasks in the thread; None: a copy of the caller's.
@@ -221,7 +226,7 @@ class ThreadScope(ThreadBody, Enterable):
         tells = (entered.put, self._hear_end)
         if context is None:  # an empty one is false as well
             context = copy_context()
-        block = context.run(Block, self.body, self._enter, tells, _waits_as(), _bodies())
+        block = context.run(Block, self.body, self._enter, tells, asker or _waits_as(), _bodies())
         self._hurry = block.life.cancel
         self.thread.demand_another()
         try:
@@ -236,7 +241,9 @@ class ThreadScope(ThreadBody, Enterable):
     def __enter__(self) -> Any:
         self.use()  # who must not enter it leaves it to who did
         try:
-            value = self.open()
+            asker = _waits_as()
+            asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
+            value = self.open(asker=asker)
             if (lost := loss_in(value, self.thread)) is not None:
                 raise lost  # noqa: TRY301
             return self.begin(value)
@@ -333,6 +340,13 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
     return answers.get(timeout=left)
 
 
+def _halt_at_exit(give_up: Callable[[], object]) -> None:
+    """Go no further in a thread that Python is about to stop; a holder goes on, to be told."""
+    if PROCESS.stops_caller and not any(each.body.holds for each in _around()):
+        give_up()
+        threading.Event().wait()  # Python stops it a moment later, and nobody wants to hear why
+
+
 def _wait(
     answers: Answers,
     give_up: Callable[[], object],
@@ -345,6 +359,7 @@ def _wait(
     """
     try:
         while isinstance(outcome := _next(answers), Visit):
+            _halt_at_exit(give_up)
             outcome.run()
     except Empty:
         give_up()
@@ -355,8 +370,7 @@ def _wait(
         give_up()
         refuse(end())
         raise
-    if is_process_over and threading.current_thread().daemon:
-        threading.Event().wait()  # Python stops it a moment later, and nobody wants to hear why
+    _halt_at_exit(give_up)
     if is_abandoned(outcome):
         _demand_bodies()
     return outcome.unwrap()

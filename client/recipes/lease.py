@@ -187,6 +187,10 @@ class Lease:
             self.scope.cancel()
             watch_end(self.path, self._body, lambda: self._term.is_unwanted)
 
+    async def given_back(self) -> None:
+        """Wait until its body has ended, and its term has gone. For the client's own use."""
+        await self._term.done.wait()
+
     async def renew(self) -> None:
         """Renew it until `stop`. For the client's own use."""
         try:
@@ -433,6 +437,7 @@ async def _leased(
     error: Exception | None = None
     nursery.start_soon(lease.renew)
     nursery.start_soon(lease.look)
+    leasing.calls.loop.leases.add(lease)
     try:
         try:
             with lease.scope:
@@ -443,6 +448,7 @@ async def _leased(
             lease.lose("its last renewal is too old")
     finally:
         term.is_unwanted = True  # from here on it says that it has ended
+        leasing.calls.loop.leases.discard(lease)
         await lease.stop()
         await leasing.janitor.remove(term)
     if lease._reason is not None:  # noqa: SLF001

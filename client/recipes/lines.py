@@ -4,25 +4,57 @@ Tasks of one process that want the same lock stand in line here first, in the or
 only the first of them joins the queue at the servers. So a process has one znode for a lock, and
 processes take turns with each other, however many of their tasks wait.
 Those who want to share a lock do not stand in line, for they do not wait for each other.
+
+A task that is certain to wait for itself gets an error. A task that may be awaited by the holder,
+as its child, waits, and the log names both.
 """
 
-from contextvars import ContextVar
+import logging
+from collections.abc import Iterator
 
 import attrs
 import trio
 
+from coord.client import standstill
+from coord.client.askers import ASKER, PARENTS, Asker, TrioAsker, note_parent
 from coord.frozen import define
 
-ASKER: ContextVar[object] = ContextVar("ASKER")
-"""Who waits elsewhere for this task, as a blocked thread; unset where nobody does."""
+_log = logging.getLogger("client.recipes.lines")
 
 
 @define(eq=False)
 class _Line:
     gate: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(1))
     """Lets one through, and the others in the order they came."""
-    tasks: list[object] = attrs.field(factory=list)
+    turns: "list[Turn]" = attrs.field(factory=list)
     """All who stand in line or have their turn."""
+    watching: trio.CancelScope | None = None
+    """That of `watch`, once somebody has had to wait."""
+
+    async def watch(self, path: str, scope: trio.CancelScope) -> None:
+        """Name each holder once that seems to wait for a task behind it."""
+        with scope:
+            while True:
+                before = set(self.turns)
+                await trio.sleep(standstill.PATIENCE_SECONDS)
+                for holder, waiter in self._waits():
+                    if waiter in before and not holder.is_named and holder.may_await(waiter):
+                        holder.is_named = True
+                        _log.warning(
+                            "%s waits for %s behind %s: if the holder waits for it in turn, neither"
+                            " goes on. Pass on what the block gives instead of taking it again",
+                            waiter.asker.describe(),
+                            path,
+                            holder.asker.describe(),
+                        )
+
+    def _waits(self) -> "Iterator[tuple[Turn, Turn]]":
+        """Yield each turn that is through the gate with each later one that has to wait for it."""
+        writers = [each for each in self.turns if each.is_alone]
+        for holder in (each for each in self.turns if each.is_through):
+            for waiter in self.turns if holder.is_alone else writers:
+                if waiter.number > holder.number:
+                    yield holder, waiter
 
 
 @define(eq=False)
@@ -31,17 +63,30 @@ class Turn:
 
     _lines: dict[str, _Line]
     _path: str
-    _task: object
-    _alone: bool
+    asker: Asker
+    is_alone: bool
+    number: int
+    """Greater than that of all before it in the line."""
+    is_through: bool = False
+    """Whether it has passed the gate, or needs not."""
+    is_named: bool = False
+    """Whether the log has said that another task waits for it."""
+    parents: tuple[int, ...] = attrs.field(factory=PARENTS.get, init=False)
+
+    def may_await(self, waiter: "Turn") -> bool:
+        """Whether this holder has started the waiter, or waits for some other thread."""
+        return id(self.asker.who) in waiter.parents or self.asker.waits_for_a_thread()
 
     def leave(self) -> None:
         """Let the next one through."""
         line = self._lines[self._path]
-        if self._alone:
+        if self.is_alone and self.is_through:
             line.gate.release()
-        line.tasks.remove(self._task)
-        if not line.tasks:
+        line.turns.remove(self)
+        if not line.turns:
             del self._lines[self._path]
+            if line.watching is not None:
+                line.watching.cancel()
 
 
 class Lines:
@@ -56,14 +101,17 @@ class Lines:
         Raises RuntimeError when this task has a turn already and would wait for itself, and
         trio.WouldBlock, without `wait`, when somebody else has it.
         """
-        task = ASKER.get(None) or trio.lowlevel.current_task()
+        asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines.get(path)
         if line is None:
             line = self._lines[path] = _Line()
-        if wait and task in line.tasks:
+        if wait and any(asker.stops(each.asker) for each in line.turns):
             raise RuntimeError(f"this task holds {path} and would wait for itself")
-        line.tasks.append(task)
-        turn = Turn(self._lines, path, task, alone)
+        if wait and line.turns and line.watching is None:
+            line.watching = trio.CancelScope()
+            trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
+        turn = Turn(self._lines, path, asker, alone, line.turns[-1].number + 1 if line.turns else 0)
+        line.turns.append(turn)
         try:
             if alone and wait:
                 await line.gate.acquire()
@@ -72,7 +120,8 @@ class Lines:
             elif alone:
                 line.gate.acquire_nowait()
         except BaseException:
-            turn._alone = False  # noqa: SLF001  (it did not get through)
             turn.leave()
             raise
+        turn.is_through = True
+        note_parent(asker.who)
         return turn

@@ -52,8 +52,9 @@ def test_each_process_has_a_session_of_its_own_and_leaves_nothing(coord):
     assert run_python("-c", PROGRAM, COORD_HOSTS=coord.hosts) == "3 served {0} ()\n"
 
 
-def test_a_process_ends_in_silence_and_lets_nobody_in_beside_a_body_that_has_not_ended(coord):
+def test_a_process_ends_in_silence_and_leaves_nothing_held(coord):
     assert run_python("-c", BACKGROUND, "follow", COORD_HOSTS=coord.hosts) == ""
-    run_python("-c", BACKGROUND, "hold", COORD_HOSTS=coord.hosts)
+    assert run_python("-c", BACKGROUND, "hold", COORD_HOSTS=coord.hosts) == ""
     with client.blocking.connect(coord.hosts) as zk:
-        assert len(zk.describe_lock("/held").holders) == 1
+        zk.sync()
+        assert zk.describe_lock("/held").holders == zk.describe_lock("/generated").holders == ()

@@ -1,0 +1,221 @@
+"""The end of a process, for the clients that are still connected.
+
+1. The bodies that other threads still run lose their holds, and get a second to end. A body that
+   ends gives its hold back, as after any loss. From now on no daemon thread begins another one.
+2. The shared clients that hold nothing close their sessions.
+3. A body that goes on must not run beside the next holder. So every other session is closed only
+   when Python has stopped all daemon threads, the library's included: by a finalizer, over a
+   connection that is made beforehand.
+
+A worker of `multiprocessing` or Celery ends with `os._exit`, so it gets the first two steps only.
+"""
+
+import atexit
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import trio
+
+from coord.client.errors import ClientClosed, LockLost
+from coord.client.session_loop import SessionLoop
+from coord.clock import monotonic
+from coord.wire.connection import ClientConnection
+from coord.wire.frames import encode_frame
+from coord.wire.numbers import OpCode
+from coord.wire.records import ConnectRequest
+
+GRACE_SECONDS = 1.0
+"""How long bodies have to end, and how long each step of a last connection may take."""
+
+UNWIND_SECONDS = 0.1
+"""How long threads have for the handlers around the blocks that they have left."""
+
+ENDS = "the process ends"
+
+THREAD_NAME = "coord client"
+"""That of the library's own thread."""
+
+CLOSERS: list[Callable[[], object]] = []
+"""Close the shared clients."""
+
+_CLOSE = (1).to_bytes(4) + OpCode.CLOSE_SESSION.to_bytes(4, signed=True)
+"""The request that closes a session: an xid and an opcode."""
+
+_MODULE = sys.modules[__name__]
+"""Python clears only modules that are still referred to, and daemon threads may keep the names."""
+
+
+class Residents:
+    """The clients of this process, and where the bodies of their holds run."""
+
+    def __init__(self) -> None:
+        self.forget()
+
+    def forget(self) -> None:
+        """Have none: a fork leaves them to its parent."""
+        self._clients: dict[SessionLoop, tuple[trio.lowlevel.TrioToken, threading.Thread]] = {}
+        self._is_watched = False
+        self.runs_in: WeakKeyDictionary[Any, threading.Thread] = WeakKeyDictionary()
+        """By hold: the thread of its body, where that is not the thread of its client."""
+        self.ended_by: threading.Thread | None = None
+        """The thread that ends the process, once that has begun."""
+        self.news: SimpleQueue[Callable[[], object] | set[threading.Thread]] = SimpleQueue()
+        """For that thread: functions to call, and from each client the threads that it has told."""
+
+    @contextmanager
+    def housing(self, loop: SessionLoop) -> Iterator[None]:
+        """Know of a client while it runs."""
+        if not self._is_watched:
+            self._is_watched = True
+            _watch_worker()
+        self._clients[loop] = trio.lowlevel.current_trio_token(), threading.current_thread()
+        try:
+            yield
+        finally:
+            self._clients.pop(loop, None)
+
+    @property
+    def stops_caller(self) -> bool:
+        """Whether the process ends, and Python will stop the calling thread."""
+        if self.ended_by is None:
+            return False
+        caller = threading.current_thread()
+        return caller.daemon and caller is not self.ended_by
+
+    def end_clients(self) -> None:
+        """Take the first two steps."""
+        if self.ended_by is None:
+            self.ended_by = threading.current_thread()
+            if self._clients:
+                threading.excepthook = partial(_hush, threading.excepthook)
+            self._await_bodies(sum(map(self._tell, self._clients.copy().items())))
+            for close in CLOSERS:
+                close()
+
+    def end_process(self) -> None:
+        """Take all three steps."""
+        self.end_clients()
+        for loop in self._clients.copy():
+            _prepare_farewell(loop)
+
+    def _tell(self, client: tuple[SessionLoop, tuple[Any, threading.Thread]]) -> bool:
+        loop, (token, thread) = client
+        if thread is not self.ended_by:
+            with suppress(trio.RunFinishedError):
+                token.run_sync_soon(trio.lowlevel.spawn_system_task, self._end_bodies, loop, thread)
+                return True
+        return False
+
+    async def _end_bodies(self, loop: SessionLoop, own: threading.Thread) -> None:
+        if own.name != THREAD_NAME:  # whose clients later `atexit` handlers may use
+            loop.is_ending = True
+        holds = [*(loop.session.holds if loop.session else ()), *loop.leases]
+        threads = {each: self.runs_in.get(each, own) for each in holds}
+        told = [each for each in holds if threads[each] is not self.ended_by]
+        for hold in told:
+            hold.lose(ENDS)
+        try:
+            with trio.move_on_after(GRACE_SECONDS):
+                for hold in told:
+                    await hold.given_back()
+        finally:  # the run of Trio may end with its body
+            self.news.put({threads[each] for each in told})
+
+    def _await_bodies(self, clients: int) -> None:
+        told: set[threading.Thread] = set()
+        with suppress(Empty):  # Trio is blocked
+            while clients:
+                news = self.news.get(timeout=GRACE_SECONDS + UNWIND_SECONDS)
+                if isinstance(news, set):
+                    told |= news
+                    clients -= 1
+                    continue
+                try:
+                    news()
+                except Exception:  # noqa: BLE001  (as in a thread of its own)
+                    sys.excepthook(*sys.exc_info())
+        until = monotonic() + UNWIND_SECONDS
+        for thread in told:
+            with suppress(RuntimeError, AssertionError):  # Python has not started it
+                thread.join(max(0.0, until - monotonic()))
+
+
+PROCESS = Residents()
+
+
+def _hush(hook: Callable[[Any], object], raised: Any) -> None:
+    """Print no traceback of a thread that has ended as it was told to."""
+    if BaseExceptionGroup("", [raised.exc_value]).split((LockLost, ClientClosed))[1] is not None:
+        hook(raised)
+
+
+def _end_worker(**_signal: object) -> None:
+    """End the clients of a worker, unless a thread that Python will wait for may use them."""
+    if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
+        PROCESS.end_clients()
+
+
+def _watch_worker() -> None:
+    """Hear of the end of a process that runs no `atexit` handlers."""
+    signal = getattr(sys.modules.get("celery.signals"), "worker_process_shutdown", None)
+    if signal is not None:
+        signal.connect(_end_worker)
+    util: Any = sys.modules.get("multiprocessing.util")
+    if hasattr(util, "Finalize") and util.process.parent_process() is not None:
+        util.Finalize(None, _end_worker, exitpriority=-1000)
+
+
+class Farewell:
+    """Closes a session when Python finalizes it. The names of the module may be gone by then."""
+
+    _is_finalizing = staticmethod(sys.is_finalizing)
+    _getpid = staticmethod(os.getpid)
+    _quiet = suppress(OSError)
+
+    def __init__(self, link: socket.socket, frames: tuple[bytes, ...]) -> None:
+        self._link = link
+        self._frames = frames
+        self._process = os.getpid()
+
+    def __del__(self) -> None:
+        with self._link, self._quiet:
+            if self._is_finalizing() and self._getpid() == self._process:
+                for frame in self._frames:
+                    self._link.sendall(frame)
+                    self._link.recv(4096)
+
+
+_farewells: list[Farewell] = []
+
+
+def _prepare_farewell(loop: SessionLoop) -> None:
+    """Connect to the server that has the session. Where that fails, the session expires."""
+    session, stream = loop.session, loop.stream
+    if session is None or session.is_exported or not loop.settings.uses_dns:
+        return
+    plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+    if not isinstance(plain, trio.SocketStream):
+        return
+    timeout_ms = round(session.timeout * 1000)
+    resume = ConnectRequest(0, 0, timeout_ms, session.id, session.password, read_only=False)
+    frames = (ClientConnection().connect_frame(resume), encode_frame(_CLOSE))
+    with suppress(OSError), socket.socket(plain.socket.family) as link:
+        link.settimeout(GRACE_SECONDS)
+        link.connect(plain.socket.getpeername())
+        kept = link.dup()
+        if isinstance(stream, trio.SSLStream):
+            kept = stream.context.wrap_socket(kept, server_hostname=stream.server_hostname)
+        _farewells.append(Farewell(kept, frames))
+
+
+atexit.register(PROCESS.end_process)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=PROCESS.forget)

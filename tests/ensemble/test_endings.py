@@ -1,0 +1,106 @@
+"""The end of a process whose daemon threads hold something."""
+
+import pytest
+
+from coord import client
+from tests.ensemble.commands import run_python
+
+BEGINNING = """
+import atexit, os, sys, threading, time
+HOSTS, PATH = os.environ["COORD_HOSTS"], sys.argv[1]
+has_begun = threading.Event()
+def start(work):
+    threading.Thread(target=work, daemon=True).start()
+    has_begun.wait()
+"""
+TOLD = """
+from coord import client
+zk = client.blocking.shared(HOSTS)
+
+def work(held):
+    stop = threading.Event()
+    held.on_lost(stop.set)
+    has_begun.set()
+    stop.wait()
+    print(held.lost, flush=True)
+
+def lock():
+    while True:
+        with zk.lock(PATH) as held:
+            work(held)
+
+def lease():
+    with client.blocking.connect(HOSTS) as own, own.lease(PATH, 60) as held:
+        work(held)
+
+def leader():
+    zk.run_leader(PATH, work, restart=client.Backoff())
+
+def task():
+    import asyncio
+    async def main():
+        async with client.asyncio.shared(HOSTS).lock(PATH) as held:
+            try:
+                has_begun.set()
+                await asyncio.sleep(60)
+            finally:
+                print(held.lost, flush=True)
+    asyncio.run(main())
+
+def in_trio():
+    import trio
+    async def main():
+        async with client.connect(HOSTS) as own, own.lock(PATH) as held:
+            try:
+                has_begun.set()
+                await trio.sleep(60)
+            finally:
+                print(held.lost, flush=True)
+    trio.run(main)
+
+if PATH == "/worker":
+    import multiprocessing
+    (child := multiprocessing.get_context("fork").Process(target=start, args=(lock,))).start()
+    child.join()
+else:
+    start(globals()[PATH[1:]])
+"""
+STUBBORN = """
+@atexit.register
+def after_the_library():
+    with client.blocking.connect(HOSTS) as other:
+        print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(20))
+
+from coord import client
+
+def hold():
+    with client.blocking.connect(HOSTS) as zk, zk.lock(PATH) as held:
+        has_begun.set()
+        while True:
+            time.sleep(0.01)
+            if held.lost:
+                ran.set()
+
+ran = threading.Event()
+start(hold)
+"""
+
+
+def is_free(hosts, path):
+    with client.blocking.connect(hosts) as zk:
+        hold = zk.lease(path, 5) if path == "/lease" else zk.lock(path)
+        with client.blocking.fail_after(3), hold as held:
+            return held.lost is None
+
+
+@pytest.mark.parametrize("path", ["/lock", "/lease", "/leader", "/task", "/in_trio", "/worker"])
+def test_a_body_is_told_and_its_hold_is_free_at_once(coord, path):
+    said = run_python("-c", BEGINNING + TOLD, path, COORD_HOSTS=coord.hosts)
+    assert [line for line in said.splitlines() if "leadership" not in line] == ["the process ends"]
+    assert is_free(coord.hosts, path)
+
+
+def test_a_body_that_goes_on_keeps_its_lock_for_as_long_as_it_can_run_and_no_longer(coord):
+    said = run_python("-c", BEGINNING + STUBBORN, "/stubborn", COORD_HOSTS=coord.hosts)
+    assert said == "1 holds, its thread runs: True\n"
+    assert is_free(coord.hosts, "/stubborn")
