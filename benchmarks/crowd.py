@@ -163,14 +163,14 @@ class Crowds:
         each = connections // len(ensemble.ids)
         for replica in ensemble.ids:
             here, there = Pipe()
-            pid = os.fork()
+            pid = os.fork()  # type: ignore[attr-defined,unused-ignore]
             if not pid:
                 try:
-                    live(Crowd(ensemble.address(replica), each, replica), there)
+                    live(Crowd(ensemble.address(replica), each, replica), there)  # type: ignore[arg-type,unused-ignore]
                 finally:
                     os._exit(1)
             there.close()
-            self._orders.append(here)
+            self._orders.append(here)  # type: ignore[arg-type,unused-ignore]
             self._pids.append(pid)
 
     def do(self, name: str, *arguments: int) -> None:
@@ -278,8 +278,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--observers", type=int, default=0)
     parser.add_argument("--watches", type=int, default=30_000)
     options = parser.parse_args(arguments)
-    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)  # type: ignore[attr-defined,unused-ignore]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # type: ignore[attr-defined,unused-ignore]
     most = (hard - SPARE_FILES) * (options.voters + options.observers)
     if options.connections > most:
         parser.error(f"a process may have {hard} files open here: {most} connections at the most")

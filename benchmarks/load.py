@@ -360,9 +360,9 @@ class Load:
         self._pausing: list[tuple[float, int]] = []
         """A heap: when a pause ends, and whose it is."""
         self._latencies: list[tuple[int, int]] = []
-        self._epoll = select.epoll()
+        self._epoll = select.epoll()  # type: ignore[attr-defined,unused-ignore]
         for descriptor in self._pipelines:
-            self._epoll.register(descriptor, select.EPOLLIN)
+            self._epoll.register(descriptor, select.EPOLLIN)  # type: ignore[attr-defined,unused-ignore]
 
     def run(
         self,

@@ -91,7 +91,7 @@ def main(arguments: Sequence[str]) -> None:
         print(ask("znodes are there").strip(), f"{time.monotonic() - began:.1f} s", flush=True)
         told = ""
         while not told.startswith("switched in"):  # it says why it has not, and may be asked again
-            told = ask("switched", signal.SIGUSR1)
+            told = ask("switched", signal.SIGUSR1)  # type: ignore[attr-defined,unused-ignore]
             print(told.strip(), flush=True)
         time.sleep(1)
         for worker in workers:

@@ -79,9 +79,9 @@ def spawn(command: Sequence[str], more: Mapping[str, str]) -> subprocess.Popen[b
 
 def reap(process: subprocess.Popen[bytes]) -> float:
     """Wait for the end of a process; return its processor time."""
-    _pid, status, usage = os.wait4(process.pid, 0)
+    _pid, status, usage = os.wait4(process.pid, 0)  # type: ignore[attr-defined,unused-ignore]
     process.returncode = os.waitstatus_to_exitcode(status)
-    return usage.ru_utime + usage.ru_stime
+    return usage.ru_utime + usage.ru_stime  # type: ignore[no-any-return,unused-ignore]
 
 
 def time_command(*command: str, **environment: str) -> StartTime:
@@ -113,7 +113,7 @@ def time_server(ensemble: ProcessEnsemble) -> StartTime:
         wall = time.perf_counter() - began
         close([session])
     finally:
-        os.kill(process.pid, signal.SIGKILL)
+        os.kill(process.pid, signal.SIGKILL)  # type: ignore[attr-defined,unused-ignore]
         cpu = reap(process)
     return StartTime(wall, cpu)
 

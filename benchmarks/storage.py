@@ -153,8 +153,8 @@ class BusyLoop:
 
     def __init__(self) -> None:
         self._out, self._in = socket.socketpair()
-        self._epoll = select.epoll()
-        self._epoll.register(self._in.fileno(), select.EPOLLIN)
+        self._epoll = select.epoll()  # type: ignore[attr-defined,unused-ignore]
+        self._epoll.register(self._in.fileno(), select.EPOLLIN)  # type: ignore[attr-defined,unused-ignore]
         self.pauses: list[float] = []
         self._last = time.perf_counter()
 

@@ -74,9 +74,9 @@ def main(arguments: Sequence[str]) -> int:
         reader, lister = LoadSession(address), LoadSession(address)
         until = time.monotonic() + ALONE_S
         report("alone", latencies_ms(reader, lambda: time.monotonic() < until))
-        child = os.fork()
+        child = os.fork()  # type: ignore[attr-defined,unused-ignore]
         if not child:
             list_children(lister, options.lists)
             os._exit(0)
-        report("beside", latencies_ms(reader, lambda: os.waitpid(child, os.WNOHANG)[0] == 0))
+        report("beside", latencies_ms(reader, lambda: os.waitpid(child, os.WNOHANG)[0] == 0))  # type: ignore[attr-defined,unused-ignore]
     return 0

@@ -6,6 +6,7 @@ tasks it wakes, so nothing that a user does can stop pings or hold up other task
 
 import logging
 import os
+import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
@@ -497,6 +498,8 @@ class SessionConnection:
     def _write_now(self, frame: bytes) -> bytes:
         """Write what a socket takes at once, which spares the writer a turn; return the rest."""
         if self._is_writing or self._outbox or not isinstance(self._stream, trio.SocketStream):
+            return frame
+        if sys.platform == "win32":  # a socket is no descriptor there: its number may be a file's
             return frame
         try:
             return frame[os.write(self._stream.socket.fileno(), frame) :]

@@ -40,6 +40,8 @@ ATTEMPT_SECONDS = 3.0
 """The most that an attempt gets in the first round, however long the session lasts: a proxy may
 have accepted it for a server that is gone. Each failed round doubles this, for a busy server."""
 
+WINSOCK = 10_000
+"""From here on the numbers of errors are those of Windows, which `os.strerror` does not know."""
 NO_NAME = "no answer yet, perhaps from the name server"
 
 _log = logging.getLogger("client.servers")
@@ -287,8 +289,10 @@ class ServerList:
         text = str(cause) or type(cause).__name__
         if isinstance(cause, ssl.SSLError):
             text = reason_of(cause, "this client")
+        elif isinstance(cause, ConnectionRefusedError):  # Windows has no words for its number
+            text = "Connection refused"
         elif isinstance(cause, OSError) and cause.errno:  # below 0: of the name's server
-            text = os.strerror(cause.errno) if cause.errno > 0 else cause.strerror or text
+            text = os.strerror(cause.errno) if 0 < cause.errno < WINSOCK else cause.strerror or text
         told = f"{Address(host, port)}: {text}"
         if isinstance(cause, ssl.SSLError) and told not in self._told:
             self._told.add(told)

@@ -1,11 +1,12 @@
 """Where the command `coord` begins, and `python -m coord`."""
 
-import signal
+from coord import unix
 
 
 def main() -> None:
     """Run the command line; SIGHUP waits until that knows whether the command is a service."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+    if unix.IS_HERE:
+        unix.pthread_sigmask(unix.SIG_BLOCK, {unix.SIGHUP})
     from coord.cli.main import main as run
 
     run()

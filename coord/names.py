@@ -163,4 +163,5 @@ def forget() -> None:
     _newest.clear()
 
 
-os.register_at_fork(after_in_child=_newest.clear)  # their threads stay in the parent
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_newest.clear)  # their threads stay in the parent

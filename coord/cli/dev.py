@@ -21,9 +21,11 @@ import click
 import trio
 
 import coord
+from coord import unix
+from coord.cli.guardian import KILL
 from coord.cli.hangups import Hangups
 from coord.cli.hold import GuardianProcess
-from coord.cli.running import Child, start_failure, taken_signals
+from coord.cli.running import Child, start_child, start_failure, taken_signals
 from coord.cli.servers import monitor
 from coord.cli.stderr import log_options
 from coord.quorums import QuorumError, excerpt, parse
@@ -224,7 +226,7 @@ class _Ensemble:
     def rotate_logs(self) -> None:
         """Let the replicas open their log anew: it is the file that this process writes to."""
         for process in self._processes:
-            process.send_signal(signal.SIGHUP)
+            process.send_signal(unix.SIGHUP)
 
     def _kill(self, _signal: int, _frame: object) -> None:
         for process in self._processes:
@@ -263,7 +265,7 @@ async def _run_beside(command: tuple[str, ...], hosts: str, signals: "_Signals")
             pass  # one that came before there was a command ends the ensemble
         with GuardianProcess() as guard:  # ends all of its group when this process is killed
             try:
-                child = Child(
+                child = start_child(
                     command, {"COORD_HOSTS": hosts}, prepare=lambda: guard.tell(os.getpid())
                 )
             except OSError as error:
@@ -283,11 +285,11 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
 
 def _prepare_replica(guard: GuardianProcess | None) -> None:
     """Let a replica, being started, end with this process, also when that is killed."""
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the replica takes it
+    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica takes it
     if guard is not None:
         guard.tell(os.getpid())
     elif _prctl is not None:  # at once, for whoever starts the ensemble again wants its ports
-        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        _prctl(_PR_SET_PDEATHSIG, KILL)
 
 
 def _greeting(ensemble: _Ensemble) -> str:

@@ -14,6 +14,7 @@ to end; `done` when it has. The rules:
 3. The end of its input, without `done`, is a deadline that has passed.
 
 Its exit status is 1 when it had to end the group without being asked to, else 0.
+On Windows `coord.cli.jobs` runs it.
 """
 
 import os
@@ -23,6 +24,9 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+
+KILL = 9
+"""SIGKILL, which has no name on Windows."""
 
 KILL_SHARE = 0.2
 """Share of the grace that is left at SIGKILL, for the kernel to carry it out."""
@@ -43,7 +47,7 @@ def clock() -> float:
 class Guardian:
     """What it knows: whom it ends, and when."""
 
-    def __init__(self, grace_s: float, send: Callable[[int, int], None] = os.killpg) -> None:
+    def __init__(self, grace_s: float, send: Callable[[int, int], None]) -> None:
         self.grace_s = grace_s
         """Seconds between SIGTERM and the deadline."""
         self._send = send
@@ -57,6 +61,23 @@ class Guardian:
         """Whether the holder wanted that."""
         self.is_over = False
         """Whether there is nothing more to do."""
+
+    def watch(self, take: Callable[[float], bytes | None]) -> int:
+        """Watch until the group has ended or had to be ended; return the exit status.
+
+        `take` waits for input, so many seconds at most; None: nothing has come.
+        """
+        rest = b""
+        while not self.is_over:
+            wait_s = self.act(clock())
+            if self.is_over or (piece := take(min(wait_s, LOOK_S))) is None:
+                continue
+            *lines, rest = (rest + piece).split(b"\n")
+            for line in lines:
+                self.read(line)
+            if not piece and not self.is_over:
+                self.kill()
+        return 1 if self.has_asked and not self.was_told else 0
 
     def read(self, line: bytes) -> None:
         """Take what the holder says."""
@@ -82,13 +103,14 @@ class Guardian:
     def kill(self) -> None:
         """End the group at once."""
         self.has_asked = self.is_over = True
-        self._signal(signal.SIGKILL)
+        self._signal(KILL)
 
     def _ask(self) -> None:
         if not self.has_asked:
             self.has_asked = True
             self._signal(signal.SIGTERM)
-            self._signal(signal.SIGCONT)  # what stands still cannot end
+            if hasattr(signal, "SIGCONT"):
+                self._signal(signal.SIGCONT)  # what stands still cannot end
 
     def _signal(self, number: int) -> None:
         if self.group:
@@ -96,23 +118,10 @@ class Guardian:
                 self._send(self.group, number)
 
 
-def main() -> None:
-    """Watch over one group until it has ended or had to be ended."""
+def _take(seconds: float) -> bytes | None:
+    return os.read(0, 4096) if select.select([0], [], [], seconds)[0] else None
+
+
+if sys.platform != "win32" and __name__ == "__main__":
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # logrotate's, to every process of a service
-    guardian = Guardian(float(sys.argv[1]))
-    rest = b""
-    while not guardian.is_over:
-        wait_s = guardian.act(clock())
-        if guardian.is_over or not select.select([0], [], [], min(wait_s, LOOK_S))[0]:
-            continue
-        piece = os.read(0, 4096)
-        *lines, rest = (rest + piece).split(b"\n")
-        for line in lines:
-            guardian.read(line)
-        if not piece and not guardian.is_over:
-            guardian.kill()
-    sys.exit(1 if guardian.has_asked and not guardian.was_told else 0)
-
-
-if __name__ == "__main__":
-    main()
+    sys.exit(Guardian(float(sys.argv[1]), os.killpg).watch(_take))

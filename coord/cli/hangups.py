@@ -8,11 +8,10 @@ Rules
 2. After any other SIGHUP, standard output and error go to the files that now have the names which
    theirs had at the start. A thread opens them: no replica waits for the disk of its log.
 
-This module imports the standard library alone, so that it takes the signal early in a start.
+This module imports nothing that takes long, so that it takes the signal early in a start.
 """
 
 import errno
-import fcntl
 import logging
 import math
 import os
@@ -25,6 +24,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
+from coord import unix
+
 LOG = logging.getLogger(__name__)
 SAME_MOMENT_S: Final = 0.5
 """A shell passes the signal on just before it ends, and `sudo` may do so just after."""
@@ -35,7 +36,7 @@ class Hangups:
     """A context in which SIGHUP follows the rules; a terminal that hangs up acts as SIGTERM."""
 
     def __init__(self) -> None:
-        self._before = signal.getsignal(signal.SIGHUP)
+        self._before = signal.getsignal(unix.SIGHUP)
         self._logs = {each: name for each in _STREAMS if (name := _file_name(each))}
         self._is_bound = self._before != signal.SIG_IGN and _has_terminal()
         self._session = _session_leader() if self._is_bound else None
@@ -48,21 +49,21 @@ class Hangups:
         self._is_ending = False
         self._pass_on: Callable[[], None] = lambda: None
         self._woken, self._wake = os.pipe()
-        os.set_blocking(self._wake, False)
+        unix.set_blocking(self._wake, False)
 
     def __enter__(self) -> Self:
-        signal.signal(signal.SIGHUP, self._come)
+        signal.signal(unix.SIGHUP, self._come)
         threading.Thread(target=self._wait, name="hangups", daemon=True).start()
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        signal.signal(signal.SIGHUP, self._before)
+        signal.signal(unix.SIGHUP, self._before)
         os.close(self._wake)
 
     def keep_nohup(self) -> None:
         """Ignore the signal again after `nohup`, so that child processes inherit that."""
         if self._before == signal.SIG_IGN:
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)
+            signal.signal(unix.SIGHUP, signal.SIG_IGN)
 
     def pass_on(self, reload: Callable[[], None]) -> None:
         """Call this, in another thread, after each SIGHUP that comes from no terminal."""
@@ -91,7 +92,7 @@ class Hangups:
                 watched = [self._woken]
                 self._left_s = time.monotonic()
                 if self._left_s < self._came_s + SAME_MOMENT_S:
-                    os.kill(os.getpid(), signal.SIGHUP)  # that one was the shell's last word
+                    os.kill(os.getpid(), unix.SIGHUP)  # that one was the shell's last word
             elif os.read(self._woken, 4096):
                 self._pass_on()
                 self._open_logs()
@@ -118,7 +119,7 @@ class Hangups:
 def _has_terminal() -> bool:
     """Whether this process has a controlling terminal; a hang-up takes that away."""
     try:
-        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
+        os.close(os.open("/dev/tty", os.O_RDONLY | unix.O_NONBLOCK))
     except OSError as error:
         return error.errno in (errno.EMFILE, errno.ENFILE)  # that says nothing of a terminal
     return True
@@ -128,7 +129,7 @@ def _session_leader() -> int | None:
     """Return a descriptor that is readable once the session's leader has ended; Linux 5.3."""
     with suppress(OSError):
         if hasattr(os, "pidfd_open"):
-            return int(os.pidfd_open(os.getsid(0)))
+            return int(os.pidfd_open(unix.getsid(0)))
     return None
 
 
@@ -137,8 +138,8 @@ def _file_name(descriptor: int) -> str:
     with suppress(OSError):
         found = os.fstat(descriptor)
         if stat.S_ISREG(found.st_mode) and found.st_nlink:
-            if hasattr(fcntl, "F_GETPATH"):  # macOS
-                name = fcntl.fcntl(descriptor, fcntl.F_GETPATH, bytes(1024))
+            if hasattr(unix.fcntl, "F_GETPATH"):  # macOS
+                name = unix.fcntl.fcntl(descriptor, unix.fcntl.F_GETPATH, bytes(1024))
                 return os.fsdecode(name.partition(b"\0")[0])
             return os.readlink(f"/proc/self/fd/{descriptor}")
     return ""

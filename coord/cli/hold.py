@@ -5,7 +5,6 @@ proved that it is held. The exit status is the command's own, except where it sa
 the hold.
 """
 
-import signal
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -16,9 +15,10 @@ from typing import IO, Final, Literal, Self
 import attrs
 import trio
 
+from coord import unix
 from coord.cli import guardian
 from coord.cli.console import NOT_YET, UNAVAILABLE
-from coord.cli.running import Child, Running, start_failure
+from coord.cli.running import Child, Running, start_child, start_failure
 from coord.cli.servers import hosts_for_command
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
 from coord.frozen import frozen
@@ -31,6 +31,11 @@ TELL_SHARE: Final = 0.05
 
 LEFT_POLL_S: Final = 0.01
 """How often to look whether what the command left behind has ended."""
+
+_GUARDIAN_OF_JOBS: Final = (
+    f"import sys; sys.path.append({str(Path(guardian.__file__).parents[2])!r});"
+    " from coord.cli.jobs import guard; guard()"
+)
 
 
 @frozen
@@ -61,10 +66,12 @@ class GuardianProcess:
     """The guardian's process, as this one sees it; a context in which it lives."""
 
     def __init__(self, grace_s: float = 0.0) -> None:
+        program = [guardian.__file__] if unix.IS_HERE else ["-c", _GUARDIAN_OF_JOBS]
         self._process = subprocess.Popen(
-            [sys.executable, "-I", "-S", str(Path(guardian.__file__)), str(grace_s)],
+            [sys.executable, "-I", "-S", *program, str(grace_s)],
             stdin=subprocess.PIPE,
-            start_new_session=True,
+            start_new_session=unix.IS_HERE,  # Ctrl-C must not reach it
+            creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
         )
         assert self._process.stdin is not None
         self._input: IO[bytes] = self._process.stdin
@@ -80,14 +87,14 @@ class GuardianProcess:
         try:
             self._input.write(f"{what}\n".encode())
             self._input.flush()
-        except (BrokenPipeError, ValueError):
+        except (OSError, ValueError):  # Windows calls a broken pipe EINVAL
             return False
         return True
 
     def finish(self) -> str | None:
         """End it; return why the command could not go on, in words, None when it could."""
         self.tell("done")
-        with suppress(BrokenPipeError):
+        with suppress(OSError):
             self._input.close()
         status = self._process.wait()
         if status == 0:
@@ -142,7 +149,7 @@ class Holding(Running):
             f"{wanted.prefix}_ZNODE": f"{wanted.path}/{held.guard().path.rpartition('/')[2]}",
         }
         try:
-            child = Child(wanted.command, environment)
+            child = start_child(wanted.command, environment)
         except OSError as error:
             self._status = start_failure(wanted.command, error)
             return
@@ -169,7 +176,7 @@ class Holding(Running):
             self._deadline = deadline
             told = guard.tell(deadline)
             await trio.sleep(interval_s)
-        child.signal(signal.SIGKILL)
+        child.signal(guardian.KILL)
 
     async def _end(self, child: Child, guard: GuardianProcess) -> None:
         """End what runs of the command, within the grace and before the deadline."""
@@ -179,7 +186,7 @@ class Holding(Running):
         if guard.tell(f"end {ends_at}"):
             with trio.move_on_after(max(0.0, ends_at - guardian.clock())):
                 await self._until_nothing_is_left(child)
-        child.signal(signal.SIGKILL)
+        child.signal(guardian.KILL)
         await child.wait()
 
     async def _until_nothing_is_left(self, child: Child) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 from importlib import import_module
 from keyword import iskeyword
 from types import FrameType
@@ -9,6 +10,7 @@ from types import FrameType
 import click
 from click.shell_completion import CompletionItem
 
+from coord import unix
 from coord.cli.hangups import Hangups
 from coord.lazy import lasting_imports
 
@@ -37,6 +39,10 @@ The module holds a click command of the same name: `import_` for `import`.
 """
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 """These may run as services, and so may `backup --follow`: `Hangups` takes their SIGHUP."""
+NEED_UNIX = frozenset(
+    {"backup", "dev", "export", "import", "migrate", "rescue", "restore", "serve"}
+)
+"""These run replicas, or handle their files."""
 
 
 class Commands(click.Group):
@@ -50,6 +56,13 @@ class Commands(click.Group):
         """The command of that name."""
         if name not in COMMANDS:
             return None
+        if name in NEED_UNIX and not unix.IS_HERE:
+            print(
+                f"coord: `coord {name}` needs Linux, macOS or BSD. On Windows run it in WSL or in a"
+                " container; `coord shell`, `status`, `lock` and `watch` reach it from here.",
+                file=sys.stderr,
+            )
+            sys.exit(2)
         attribute = f"{name}_" if iskeyword(name) else name
         with lasting_imports():
             module = import_module(f"coord.cli.{COMMANDS[name][0]}")
@@ -71,9 +84,11 @@ class Commands(click.Group):
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command; a service takes SIGHUP before its imports."""
+        if not unix.IS_HERE:
+            return super().resolve_command(context, args)
         if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
             context.obj = context.with_resource(Hangups())
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # see `coord.__main__`
+        unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # see `coord.__main__`
         return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:

@@ -10,6 +10,7 @@ from typing import Final
 import click
 import trio
 
+from coord import unix
 from coord.cli.console import (
     INTERRUPTED,
     REFUSED,
@@ -143,9 +144,9 @@ class Migration:
 
     async def _hear(self) -> None:
         """Take signals: one asks for the switch, the others end it all."""
-        with trio.open_signal_receiver(signal.SIGUSR1, signal.SIGINT, signal.SIGTERM) as signals:
+        with trio.open_signal_receiver(unix.SIGUSR1, signal.SIGINT, signal.SIGTERM) as signals:
             async for number in signals:
-                if number != signal.SIGUSR1:
+                if number != unix.SIGUSR1:
                     raise EndAsked
                 if self.is_over:
                     _say("switched already")

@@ -10,7 +10,7 @@ from typing import IO
 
 import click
 
-from coord.cli.running import Child, Running, start_failure
+from coord.cli.running import Running, start_child, start_failure
 from coord.cli.servers import hosts_for_command, hosts_option
 from coord.cli.znode import print_data, record
 from coord.client import Client, Znode
@@ -86,7 +86,7 @@ class Watching(Running):
         return 128 + self._signal if self._signal else status
 
     def _take(self, number: int) -> bool:
-        if self._child is None or number not in (signal.SIGUSR1, signal.SIGUSR2):
+        if self._child is None or signal.Signals(number).name not in ("SIGUSR1", "SIGUSR2"):
             self._signal = number
         return super()._take(number)
 
@@ -112,7 +112,7 @@ class Watching(Running):
             data.write(b"" if state is None else state.data)
             data.seek(0)
             try:
-                child = Child(self.command, self._environment(state), data)
+                child = start_child(self.command, self._environment(state), data)
             except OSError as error:
                 self._status = start_failure(self.command, error)
                 return

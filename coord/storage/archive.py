@@ -13,7 +13,6 @@ Rules
    leave a gap, or their chains do not meet, nothing is known of the time between.
 """
 
-import fcntl
 import os
 import sys
 import time
@@ -24,7 +23,7 @@ from typing import BinaryIO, Final
 
 import attrs
 
-from coord import jute
+from coord import jute, unix
 from coord.consensus.configuration import shown_number
 from coord.consensus.log import (
     ORIGIN,
@@ -342,9 +341,9 @@ class ArchiveWriter:
 
 def _locked(folder: Path) -> int:
     """Return the descriptor that holds the lock."""
-    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    lock = os.open(folder, os.O_RDONLY | unix.O_DIRECTORY)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
     except BlockingIOError:
         os.close(lock)
         raise ArchiveError(f"another process adds to {folder}") from None

@@ -6,19 +6,20 @@ has from 3.0 on: pyproject.toml asks for that on macOS.
 """
 
 import errno
-import fcntl
 import os
 from typing import Final
 
-_FULL_FLUSH: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
+from coord import unix
+
+_FULL_FLUSH: Final[int | None] = getattr(unix.fcntl, "F_FULLFSYNC", None)
 _NOT_OFFERED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 
 
 def flush_file(descriptor: int) -> None:
     """Wait until a file or a folder is durable. Raises OSError."""
-    if _FULL_FLUSH is not None and hasattr(fcntl, "fcntl"):
+    if _FULL_FLUSH is not None:
         try:
-            fcntl.fcntl(descriptor, _FULL_FLUSH)
+            unix.fcntl.fcntl(descriptor, _FULL_FLUSH)
         except OSError as error:
             if error.errno not in _NOT_OFFERED:  # a second flush would hide that this one failed
                 raise
@@ -37,5 +38,5 @@ def flush_data(descriptor: int) -> None:
 
 def drop_cached(descriptor: int) -> None:
     """Let the next reads of a file go to the device; macOS has no call for that."""
-    if hasattr(os, "posix_fadvise") and hasattr(os, "POSIX_FADV_DONTNEED"):
-        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+    if (advice := getattr(os, "POSIX_FADV_DONTNEED", None)) and hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(descriptor, 0, 0, advice)

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import lmdb
 
+from coord import unix
 from coord.storage.device import flush_file
 from coord.storage.errors import Damaged, DataFolderError, DiskFull, StorageError, StorageFailed
 from coord.storage.pages import MAGIC
@@ -98,9 +99,9 @@ def map_bytes_for(file: Path, wanted: int) -> int:
 
 def _is_free(size: int) -> bool:
     """Whether so many addresses are free in one piece; nothing is taken."""
-    flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
+    flags = unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
     try:
-        mmap.mmap(-1, size, flags=flags, prot=mmap.PROT_READ).close()
+        mmap.mmap(-1, size, flags=flags, prot=unix.PROT_READ).close()  # type: ignore[call-arg,unused-ignore]
     except (OSError, OverflowError):
         return False
     return True
@@ -134,7 +135,7 @@ def _format() -> dict[str, Any]:
 def sync_folder(path: Path) -> None:
     """Make the names in a folder durable, where its file system has a way to ask for that."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(path, os.O_RDONLY | unix.O_DIRECTORY)
         try:
             flush_file(descriptor)
         finally:
@@ -220,7 +221,7 @@ def volume_bytes(path: Path) -> tuple[int, int]:
 
     Some tell no size, as some shares do: then no limit is known.
     """
-    status = os.statvfs(path)
+    status = unix.statvfs(path)
     if not status.f_blocks:
         return sys.maxsize, sys.maxsize
     return status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize

@@ -10,7 +10,6 @@ lost-disks.json   which voters have come with another disk than the one that cou
 Nothing is written to a folder that holds something else, unless a volume brings that by itself.
 """
 
-import fcntl
 import json
 import os
 import shlex
@@ -22,6 +21,7 @@ from typing import Final
 
 import attrs
 
+from coord import unix
 from coord.frozen import frozen
 from coord.lazy import lazy_pattern
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
@@ -196,14 +196,14 @@ def _refuse_lost_identity(path: Path, replica_id: int | None) -> None:
 
 def give_to_owner(path: Path) -> None:
     """Let what root has made in a folder belong to the owner of that folder: a service goes on."""
-    if os.geteuid() or not path.exists():
+    if unix.geteuid() or not path.exists():
         return
     owner = path.stat()
     for part in path.iterdir() if owner.st_uid else ():
         if not _BROUGHT.fullmatch(part.name):
             for made in (part, *part.rglob("*")):
                 with suppress(OSError):  # as on some shares: the next start says what it cannot use
-                    os.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
+                    unix.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 @contextmanager
@@ -213,7 +213,7 @@ def _usable(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         is_denied = isinstance(error, PermissionError)
-        who = f" for user {os.geteuid()}, who should own all of it" if is_denied else ""
+        who = f" for user {unix.geteuid()}, who should own all of it" if is_denied else ""
         place = "" if error.filename in (None, str(path)) else f" ({error.filename})"
         raise DataFolderError(
             f"The data folder {path} cannot be used: {error.strerror}{who}{place}."
@@ -229,7 +229,7 @@ def _try_files(path: Path) -> None:
     for folder in (path / LOG, *trees):
         for name in _not_brought(folder) if folder.exists() else ():
             if (folder / name).is_file():
-                os.close(os.open(folder / name, os.O_RDWR | os.O_CLOEXEC))
+                os.close(os.open(folder / name, os.O_RDWR))
 
 
 def _number(tree: str) -> int:
@@ -238,9 +238,9 @@ def _number(tree: str) -> int:
 
 def _locked(path: Path) -> int:
     """Return the descriptor that holds the lock."""
-    lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
     except BlockingIOError:
         os.close(lock)
         raise DataFolderError(f"The data folder {path} is in use by another process.") from None

@@ -20,6 +20,8 @@ Item = TypeVar("Item")
 
 def release_pages(tree: TreeStore) -> None:
     """Unmap what was read of a tree, which no other thread closes meanwhile; it stays readable."""
+    if not hasattr(mmap, "MADV_DONTNEED"):
+        return
     file = b" " + os.fsencode((tree.file.environment.path / DATA).resolve())
     with suppress(OSError):  # without /proc the system takes the pages when it needs them
         for line in Path("/proc/self/maps").read_bytes().splitlines():

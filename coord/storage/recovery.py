@@ -41,6 +41,7 @@ from typing import Final
 
 import attrs
 
+from coord import unix
 from coord.consensus.log import follows
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
@@ -100,7 +101,7 @@ class Flushed:
         said = records.NUMBER.pack(following << _NUMBER_BITS | number)
         value = with_checksum(FLUSHED.encode(), said)
         try:
-            os.pwrite(self._descriptor, value, 0)
+            unix.pwrite(self._descriptor, value, 0)
         except OSError as error:
             raise _failure(error, self._path) from error
 
@@ -325,4 +326,4 @@ class _LogFile:
         return self._data[item.start : item.start + item.size]
 
     def _write(self, at: int, data: bytes) -> None:
-        os.pwrite(self._descriptor, data, at)
+        unix.pwrite(self._descriptor, data, at)

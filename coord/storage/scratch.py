@@ -9,14 +9,14 @@ Rules
 3. So are the folders of other users.
 """
 
-import fcntl
-import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
+
+from coord import unix
 
 _UNNAMED: Final = "lock.new"
 
@@ -30,15 +30,15 @@ def scratch_folder(kind: str, place: Path) -> Iterator[Path]:
     made = TemporaryDirectory(prefix=kind, dir=place)
     folder = Path(made.name)
     with (folder / _UNNAMED).open("w") as lock, made:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        unix.flock(lock, unix.LOCK_EX)
         (folder / _UNNAMED).rename(folder / folder.name)
         yield folder
 
 
 def _remove(left: Path) -> None:
     """Remove a folder that belongs to nobody any more; raises OSError if it does."""
-    if left.lstat().st_uid != os.geteuid():
+    if left.lstat().st_uid != unix.geteuid():
         return
     with (left / left.name).open("r+") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
         shutil.rmtree(left, ignore_errors=True)

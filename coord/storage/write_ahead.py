@@ -265,7 +265,7 @@ class WriteAhead:
     def _take_back(self, descriptor: int, frame: _WrittenFrame) -> None:
         """Let a frame be none; as well as a disk that fails allows."""
         with suppress(OSError):
-            os.pwrite(descriptor, bytes(_HEAD_BYTES), frame.at)
+            os.pwrite(descriptor, bytes(_HEAD_BYTES), frame.at)  # type: ignore[attr-defined,unused-ignore]
 
     def finish(self) -> bool:
         """Let the first frame under way count, if it is flushed."""
@@ -285,7 +285,7 @@ class WriteAhead:
 
 def _write(descriptor: int, data: bytes, at: int) -> None:
     """Write all of it: the system may stop where the room ends, and call that a success."""
-    if os.pwrite(descriptor, data, at) < len(data):
+    if os.pwrite(descriptor, data, at) < len(data):  # type: ignore[attr-defined,unused-ignore]
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 

@@ -71,7 +71,7 @@ class ClientSocket:
     def unread_bytes(self) -> int:
         """Bytes of the client that have come and were not read."""
         count = array("i", [0])
-        fcntl.ioctl(self._socket.fileno(), termios.FIONREAD, count)
+        fcntl.ioctl(self._socket.fileno(), termios.FIONREAD, count)  # type: ignore[attr-defined,unused-ignore]
         return count[0]
 
     def ready(self, events: int) -> None:

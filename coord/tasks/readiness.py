@@ -12,6 +12,8 @@ from typing import Any, Final, Protocol
 
 import trio
 
+from coord import unix
+
 READ: Final = 0x01
 WRITE: Final = 0x04
 BROKEN: Final = 0x08 | 0x10
@@ -162,5 +164,5 @@ def open_bell() -> tuple[int, int]:
     Both are the same eventfd, or the ends of a pipe.
     """
     bell, button = [os.eventfd(0)] * 2 if hasattr(os, "eventfd") else os.pipe()
-    os.set_blocking(bell, False)
+    unix.set_blocking(bell, False)
     return bell, button

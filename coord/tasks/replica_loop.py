@@ -29,7 +29,7 @@ wake it costs more than a small request in all, and the other tasks here can wai
 answer within it as a rule."""
 GROUP_COMMIT_LINGER_S: Final = 0.001
 """The same while writes wait for others: their patience is counted in milliseconds."""
-CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # type: ignore[attr-defined,unused-ignore]
 """The time since boot: others stand still while the machine sleeps, and a lease would outlive the
 sessions that it speaks for. On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
 
@@ -209,4 +209,4 @@ class ReplicaLoop:
 
 def clock_ms() -> int:
     """Milliseconds since boot, those asleep included where the system counts them."""
-    return time.clock_gettime_ns(CLOCK) // 1_000_000
+    return time.clock_gettime_ns(CLOCK) // 1_000_000  # type: ignore[attr-defined,no-any-return,unused-ignore]

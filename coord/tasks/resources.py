@@ -8,13 +8,13 @@ import contextlib
 import ctypes
 import mmap
 import os
-import resource
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from coord import unix
 from coord.replica.disk_reserve import DiskReserve, Space
 from coord.replica.measurements import DiskUse, ProcessStats
 from coord.storage.environment import LOG, volume_bytes
@@ -139,12 +139,12 @@ class MemoryTrimmer:
 
 def take_descriptors() -> None:
     """Let this process open as many as it may: clients take them, and the usual limit is 1024."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft, hard = unix.getrlimit(unix.RLIMIT_NOFILE)
     # macOS has no hard limit as a rule, but refuses more than kern.maxfilesperproc.
     lesser = (1 << bits for bits in range(20, 8, -1) if 0 <= soft < 1 << bits)
     for wanted in (hard, *lesser):
         with contextlib.suppress(ValueError, OSError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            unix.setrlimit(unix.RLIMIT_NOFILE, (wanted, hard))
             return
 
 
@@ -155,7 +155,7 @@ that comes, for its admin address."""
 
 def client_descriptors() -> int:
     """Return how many may be open when one more client is let in."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft, _ = unix.getrlimit(unix.RLIMIT_NOFILE)
     return sys.maxsize if soft < 0 else soft - min(OWN_DESCRIPTORS, soft // 4)
 
 
@@ -165,8 +165,8 @@ STARTED_S = time.time()
 
 def process_usage() -> ProcessStats:
     """Look at the process: some 50 µs."""
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    used = unix.getrusage(unix.RUSAGE_SELF)
+    files_max, _ = unix.getrlimit(unix.RLIMIT_NOFILE)
     return ProcessStats(
         cpu_s=used.ru_utime + used.ru_stime,
         resident_bytes=_resident_bytes(used.ru_maxrss),
@@ -198,7 +198,7 @@ def _bytes_below(folder: Path) -> int:
     for path, _folders, files in os.walk(folder):
         for name in files:
             with contextlib.suppress(OSError):
-                taken += os.stat(os.path.join(path, name)).st_blocks * 512
+                taken += os.stat(os.path.join(path, name)).st_blocks * 512  # type: ignore[attr-defined,unused-ignore]
     return taken
 
 

@@ -3,15 +3,17 @@
 import os
 import re
 import signal
+import subprocess
 import sys
 from contextlib import suppress
 
 import pytest
 
-from tests.ensemble.commands import dev_port, run, start_coord
+from tests.ensemble.commands import Background, dev_port, run, start_coord
 from tests.ensemble.processes import four_letter_word, wait_for
 from tests.systems.stubs import environment_like
 
+COORD = (sys.executable, "-m", "coord")
 WORK = """
 import os
 from coord.client import blocking
@@ -58,3 +60,46 @@ def is_running(pid):
     with suppress(OSError), open(f"/proc/{pid}/stat") as file:
         return file.read().rpartition(")")[2].split()[0] != "Z"
     return False
+
+
+@pytest.fixture
+def windows(tmp_path, coord):
+    return environment_like("win32", tmp_path) | {"COORD_HOSTS": coord.hosts}
+
+
+def test_on_windows_what_needs_a_server_says_where_to_run_it(windows):
+    done = run(*COORD, "dev", **windows)
+    assert done.returncode == 2
+    assert "in WSL or in a container" in done.stderr
+
+
+def test_on_windows_the_commands_of_a_client_run(windows, base):
+    def coord(*words):
+        done = run(*COORD, *words, **windows)
+        assert not done.stderr
+        return done.returncode, done.stdout
+
+    assert coord("shell", "--", "set", base, "there")[0] == 0
+    assert coord("watch", "--once", base, "--", "cat") == (0, "there")
+    assert coord("lock", f"{base}/lock", "--", "sh", "-c", "exit 7") == (7, "")
+    assert "leader" in coord("status")[1]
+
+
+def test_on_windows_a_command_ends_with_a_holder_that_stands_still(windows, base):
+    command = [sys.executable, "-c", "import os, time; print(os.getpid()); time.sleep(100)"]
+    words = ["lock", "--session-timeout=4", f"{base}/lock", "--", *command]
+    environment = os.environ | windows | {"PYTHONUNBUFFERED": "1"}
+    with Background([*COORD, *words], env=environment, stdout=subprocess.PIPE) as holder:
+        pid = int(holder.stdout.readline())
+        wait_for(lambda: is_running(pid), "the command")
+        holder.send_signal(signal.SIGSTOP)
+        try:
+            wait_for(lambda: not is_running(pid), "the end of the command")
+        finally:
+            holder.send_signal(signal.SIGCONT)
+        assert holder.wait() == 69
+
+
+def test_on_windows_the_client_and_its_test_kit_import(windows):
+    program = "import coord.client.blocking, coord.client.asyncio, coord.client.testing.servers"
+    assert run(sys.executable, "-c", program, **windows).stderr == ""

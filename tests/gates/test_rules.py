@@ -60,6 +60,13 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     test_a_tool_finds_nothing(["-m", "mypy", *options, *checked, *map(str, tmp_path.iterdir())])
 
 
+@pytest.mark.parametrize("platform", ["darwin", "win32"])
+def test_mypy_finds_nothing_for_other_systems(platform):
+    cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
+    options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
+    test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
+
+
 def length(function):
     """Its lines, less its docstring."""
     documented = (ast.get_docstring(function, clean=False) or "").splitlines()

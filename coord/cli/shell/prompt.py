@@ -23,6 +23,7 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.patch_stdout import StdoutProxy
 
+from coord import unix
 from coord.cli.shell.shell import Shell, ShellSession
 from coord.cli.shell.syntax import ShellCommand, quoted, split_open
 from coord.client import State, ZooKeeperError
@@ -246,7 +247,8 @@ class Prompt:
 
     async def _take_signals(self) -> None:
         """Ctrl-C ends the command that runs, the others end the shell."""
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as arriving:
+        hangup = [unix.SIGHUP] if unix.IS_HERE else []
+        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as arriving:
             async for number in arriving:
                 self._command.cancel()
                 if number != signal.SIGINT:

@@ -1,0 +1,160 @@
+"""A command that runs on Windows, which has no process groups to kill: it runs in a job object.
+
+Rules
+
+1. The command is in its job before its first instruction, and so is all that it starts.
+2. Windows ends the whole job when this process ends before the command, however that happens.
+3. `KILL` ends the whole job. Every other signal becomes Ctrl-Break, the only one that can be sent
+   to the command alone; it does not arrive where there is no console.
+4. Where Python offers no job objects, the command itself gets each signal.
+"""
+
+import ctypes
+import os
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import IO, Any, Final, Self
+
+from coord.cli.guardian import KILL, Guardian
+
+_NEW_GROUP: Final = 0x200
+_SUSPENDED: Final = 0x4
+_CTRL_BREAK: Final = 1
+_MAY_TERMINATE: Final = 0x8
+_ACCOUNTING, _LIMITS = 1, 9
+_KILL_ON_CLOSE: Final = 0x2000
+
+_library: Final[Any] = getattr(ctypes, "WinDLL", None)
+_kernel: Final[Any] = _library("kernel32", use_last_error=True) if _library else None
+
+
+class Job:
+    """The job object of one command. A handle has 32 bits that count, so it is passed as an int."""
+
+    def __init__(self, process: Any) -> None:
+        """Take in a `Popen` that is suspended, and let it run. Raises OSError."""
+        self._handle = _checked(_kernel.CreateJobObjectW(None, _name(process.pid)))
+        self._limit(_KILL_ON_CLOSE)
+        handle = int(process._handle)  # noqa: SLF001 - it has no other name
+        _checked(_kernel.AssignProcessToJobObject(self._handle, handle))
+        _library("ntdll").NtResumeProcess(handle)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether all its processes have ended."""
+        told = (ctypes.c_uint32 * 12)()  # JOBOBJECT_BASIC_ACCOUNTING_INFORMATION
+        _checked(_kernel.QueryInformationJobObject(self._handle, _ACCOUNTING, told, 48, None))
+        return not told[10]
+
+    def close(self, *, spares: bool) -> None:
+        """Let go of it; that ends its processes, unless it `spares` them."""
+        if spares:
+            self._limit(0)
+        _kernel.CloseHandle(self._handle)
+
+    def _limit(self, flags: int) -> None:
+        size = 144 if sys.maxsize > 1 << 32 else 112  # JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+        limits = (ctypes.c_uint32 * (size // 4))(0, 0, 0, 0, flags)
+        _checked(_kernel.SetInformationJobObject(self._handle, _LIMITS, limits, size))
+
+
+def _name(pid: int) -> str:
+    """Return the name by which the guardian finds the job of a command."""
+    return f"coord-command-{pid}"
+
+
+def _checked(result: int) -> int:
+    if not result and sys.platform == "win32":
+        raise ctypes.WinError(ctypes.get_last_error())
+    return result
+
+
+def signal_job(pid: int, number: int) -> None:
+    """Send a signal to a command (rules 3 and 4); nothing happens when all has ended."""
+    if _kernel is None:
+        with suppress(OSError):
+            os.kill(pid, number)
+    elif number != KILL:
+        _kernel.GenerateConsoleCtrlEvent(_CTRL_BREAK, pid)
+    elif job := _kernel.OpenJobObjectW(_MAY_TERMINATE, 0, _name(pid)):
+        _kernel.TerminateJobObject(job, 128 + KILL)
+        _kernel.CloseHandle(job)
+
+
+class JobChild:
+    """A command that runs in a job; a context at whose end it does not run any longer."""
+
+    def __init__(
+        self, command: Sequence[str], environment: Mapping[str, str], stdin: IO[bytes] | None = None
+    ) -> None:
+        """Start it. Raises OSError when it cannot be started."""
+        self._process = subprocess.Popen(
+            [shutil.which(command[0]) or command[0], *command[1:]],  # else only .exe is found
+            env={**os.environ, **environment},
+            stdin=stdin,
+            creationflags=_NEW_GROUP | _SUSPENDED if _kernel else 0,
+        )
+        self.group: int = self._process.pid
+        try:
+            self._job = Job(self._process) if _kernel else None
+        except OSError:
+            self._process.kill()
+            self._process.wait()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        if self._job is not None:
+            self._job.close(spares=self.status is not None)
+
+    @property
+    def status(self) -> int | None:
+        """The exit status, as `sys.exit` takes it; None while it runs."""
+        code = self._process.poll()
+        if code is None:
+            return None
+        return 128 - code if code < 0 else ctypes.c_int32(code).value
+
+    @property
+    def has_left_some(self) -> bool:
+        """Whether something of its job runs, the child itself or what it started."""
+        return self.status is None or (self._job is not None and not self._job.is_empty)
+
+    def signal(self, number: int) -> None:
+        """Send a signal to all of its job; nothing happens when all has ended."""
+        if self.has_left_some:
+            signal_job(self.group, number)
+
+    async def wait(self) -> int:
+        """Return the exit status once it has ended."""
+        import trio  # not at the top: the guardian has to start quickly
+
+        while (status := self.status) is None:
+            await trio.to_thread.run_sync(self._process.wait, abandon_on_cancel=True)
+        return status
+
+
+def guard() -> None:
+    """Be the guardian. A thread reads the input, for `select` takes only sockets on Windows."""
+    pieces: SimpleQueue[bytes] = SimpleQueue()
+
+    def read() -> None:
+        with suppress(OSError):
+            while piece := os.read(0, 4096):
+                pieces.put(piece)
+        pieces.put(b"")
+
+    def take(seconds: float) -> bytes | None:
+        with suppress(Empty):
+            return pieces.get(timeout=seconds)
+        return None
+
+    threading.Thread(target=read, daemon=True).start()
+    os._exit(Guardian(float(sys.argv[1]), signal_job).watch(take))

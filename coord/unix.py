@@ -1,0 +1,39 @@
+"""What every Unix has and Windows has not. Only a server uses these, and what asks `IS_HERE`.
+
+A name that only Linux has does not belong here: its user asks `hasattr`. Compiled modules
+name such functions themselves, and tell mypy to ignore that Windows lacks them.
+"""
+
+# ruff: noqa: F401
+
+import sys
+
+if sys.platform == "win32":
+    from typing import Any
+
+    IS_HERE = False
+
+    def __getattr__(name: str) -> Any:
+        raise AttributeError(f"Windows has no {name}")
+
+else:
+    try:
+        import fcntl
+        from fcntl import LOCK_EX, LOCK_NB, flock
+        from mmap import MAP_ANONYMOUS, MAP_PRIVATE, PROT_READ
+        from os import (
+            O_DIRECTORY,
+            O_NONBLOCK,
+            chown,
+            geteuid,
+            getsid,
+            pwrite,
+            set_blocking,
+            statvfs,
+        )
+        from resource import RLIMIT_NOFILE, RUSAGE_SELF, getrlimit, getrusage, setrlimit
+        from signal import SIG_BLOCK, SIG_UNBLOCK, SIGHUP, SIGUSR1, pthread_sigmask
+    except ImportError:
+        IS_HERE = False
+    else:
+        IS_HERE = True
