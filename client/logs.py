@@ -8,7 +8,7 @@ Rules
 1. A line must pass the level of each branch that has one, else that of the root; and the filters of
    its own logger in both.
 2. Each handler in either branch gets it once, under the name that the line has in that branch.
-3. The root gets it if both branches propagate; under the former name if only that is configured.
+3. The root gets it if both branches propagate; under the former name until `coord` is configured.
 4. `dictConfig` disables the loggers that it was not told of. A disabled branch silences the line
    unless the other one is configured.
 5. A program with a module `client` of its own has the logger `client` to itself.
@@ -43,20 +43,22 @@ class LibraryLog(logging.Logger):
     def handle(self, record: logging.LogRecord) -> None:
         """Give a line to the handlers."""
         own, former = self._branches()
-        if not _is_configured(former):
-            if _is_configured(own) or not any(each.disabled for each in former[:1]):
-                self._own.handle(record)
-        elif not (self._former.disabled and not _is_configured(own)):
+        if not (_is_configured(own) or _has_another_client()):
+            if _is_configured(former) or not self._own.disabled:
+                record.name = self._former.name
+                self._former.handle(record)
+        elif not _is_configured(former):
+            self._own.handle(record)
+        elif not (self._own.disabled and self._former.disabled):
             self._handle_in_both(record, own, former)
 
     def _branches(self) -> tuple[Branch, Branch]:
         former = _branch_of(self._former)
-        if getattr(sys.modules.get("client"), "__name__", "") == "client":  # rule 5
+        if _has_another_client():
             former = [each for each in former if each.name != "client"]
         return _branch_of(self._own), former
 
     def _handle_in_both(self, record: logging.LogRecord, own: Branch, former: Branch) -> None:
-        is_only_former = not _is_configured(own)
         for logger in (self._own, self._former):
             record.name = logger.name
             if not (passed := logger.filter(record)):
@@ -67,13 +69,16 @@ class LibraryLog(logging.Logger):
         lines = dict.fromkeys(_handlers_of(own), renamed)
         lines |= dict.fromkeys(_handlers_of(former), record)
         if all(each.propagate for each in (*own, *former)):
-            at_root = record if is_only_former else renamed
-            lines |= {each: at_root for each in logging.root.handlers if each not in lines}
+            lines |= {each: renamed for each in logging.root.handlers if each not in lines}
         if not lines and logging.lastResort is not None:
             lines[logging.lastResort] = renamed
         for handler, line in lines.items():
             if line.levelno >= handler.level:
                 handler.handle(line)
+
+
+def _has_another_client() -> bool:
+    return getattr(sys.modules.get("client"), "__name__", "") == "client"  # ours is coord.client
 
 
 def _branch_of(logger: logging.Logger) -> Branch:

@@ -71,8 +71,8 @@ def test_both_names_count_and_no_line_comes_twice(heard, loggers, lines, disable
     assert heard(loggers, disable=disable) == lines
 
 
-def test_lines_bear_the_present_name_until_the_loggers_are_disabled(heard):
-    assert heard({}) == {"root": f"{NEW} w"}
+def test_lines_bear_their_former_name_for_a_program_that_configures_neither(heard):
+    assert heard({}) == {"root": f"{OLD} w"}
     assert heard({}, disable=True) == {}
 
 
