@@ -161,7 +161,7 @@ FAULTS = {
     ),
     "late_promises": WindowFault(
         "a promise that comes after the history was chosen counts for the votes alone",
-        54, (CandidateRole._evaluate, "if highest >", "if self._history is None and highest >"),
+        414, (CandidateRole._evaluate, "if highest >", "if self._history is None and highest >"),
         system=ALL_ABOARD, late=NoneType, loss=0.1, stir=30, crashes=0.002, spite=0.4,
     ),
     "relabelled": WindowFault(

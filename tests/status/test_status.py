@@ -60,13 +60,13 @@ def three() -> ServedEnsemble:
     return ServedEnsemble.led(3)
 
 
-@pytest.mark.parametrize(("place", "soon_ms"), [(0, 300), (2, 4100)], ids=["leads", "follows"])
+@pytest.mark.parametrize(("place", "soon_ms"), [(0, 700), (2, 4500)], ids=["leads", "follows"])
 def test_replicas_that_stand_still_with_their_links_open_do_not_count(three, place, soon_ms):
     """For a leader, and for who has none."""
     still = [three.leader, *three.followers]
     replica = three[still.pop(place)].replica
     three.pause(*still)
-    three.run(900)
+    three.run(500)  # an idle leader has heard them up to 400 ms before
     assert missing(replica) == ""
     three.run(soon_ms)
     a, b = sorted(still)
