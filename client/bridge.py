@@ -18,7 +18,7 @@ import select
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context, ContextVar, copy_context
 from queue import SimpleQueue
 from typing import Any, TypeVar
@@ -131,7 +131,14 @@ class TrioThread:
             raise ClientClosed("the process has ended, and with it all clients")
         if self.is_foreign:
             raise ForeignUse("this is a fork of the process that connected: connect anew in it")
-        self._token.run_sync_soon(function, *arguments)
+        try:
+            self._token.run_sync_soon(function, *arguments)
+        except BaseException:
+            # Python 3.14 lets a signal handler raise after `with` has taken Trio's lock and before
+            # its block begins. Every other thread would wait for that lock for ever.
+            with suppress(AttributeError, RuntimeError):  # this thread does not hold it
+                self._token._reentry_queue.lock.release()  # noqa: SLF001
+            raise
 
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
         """Start a task, in the context of who asks, so that what traces requests sees its own."""
