@@ -13,7 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from documentation import Named, is_example, names, paragraphs
-from stub import class_tree
+from stub import find
 
 from coord import client
 from coord.client import testing
@@ -73,7 +73,7 @@ class _Default:
 
 def attributes(cls: type, text: str) -> Iterator[str]:
     """Yield what a class says of its attributes, and from which other one it has more."""
-    tree = class_tree(cls)
+    tree = find(cls.__module__, cls.__name__).node
     inits = [each.body for each in tree.body if getattr(each, "name", "") == "__init__"]
     told = [each for body in (tree.body, *inits) for each in _told(body)]
     if rows := [

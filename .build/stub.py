@@ -1,30 +1,27 @@
-"""Writes client/blocking.pyi: what type checkers know of the classes made by `coord.client.remote`.
+"""Writes client/blocking.pyi and client/asyncio.pyi: what editors and type checkers know of both.
 
     python .build/stub.py
 
-They are those for Trio, less what waits: `async def` becomes `def`, and so on.
+`coord.client.remote` makes the classes of both flavours at run time from those for Trio. The stub
+for threads has the same classes, less what waits: `async def` becomes `def`, and so on. The stub
+for asyncio names Trio's classes themselves: programs annotate their client with `client.Client`.
+
+This reads the sources and imports none of them, so a build needs no package for it.
 """
 
 import ast
-import inspect
+import os
 import re
-import subprocess
-import sys
+import textwrap
 from collections.abc import Iterator
+from copy import deepcopy
 from functools import cache
+from itertools import zip_longest
 from pathlib import Path
-from types import ModuleType
-from typing import Any, TypeVar
+from typing import NamedTuple
 
-import attrs
-
-from coord import client
-from coord.client.remote import PROTOCOLS, is_remote
-from coord.client.scopes import Forgettable
-from coord.client.threads import THREADS
-from coord.client.watches import Iteration
-
-STUB = Path(client.__file__).resolve().parent / "blocking.pyi"
+ROOT = Path(__file__).resolve().parents[1]
+CLIENT = "coord.client"
 
 INTERNAL = "For the client's own use"
 """What the documentation of a method says that is not for users."""
@@ -32,221 +29,300 @@ INTERNAL = "For the client's own use"
 INTERNAL_TYPES = ("CancelScope", "Registration")
 """Those of attributes that are not for users."""
 
-WITHOUT_WAITING = {
-    "AbstractAsyncContextManager": "AbstractContextManager",
-    "AsyncIterator": "Iterator",
-}
+WITHOUT_WAITING = {"__aenter__": "__enter__", "__aexit__": "__exit__", "aclose": "close"}
+WITHOUT_WAITING |= {"__aiter__": "__iter__", "__anext__": "__next__"}
+PROTOCOLS = {"__getitem__", "__len__", "__contains__", "__iter__", *WITHOUT_WAITING}
 
-HEAD = '''\
-"""The types of `coord.client.blocking`: made by `python .build/stub.py`."""
+HEAD = """\
+# Made by .build/stub.py from the sources of the client; an edit here is lost.
+{documentation}
 
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from collections.abc import Callable
-from typing import Any, TypeVar, Unpack, overload
-
-from coord.client import ClientConfig
-from coord.client.config import Overrides
-from coord.client.threads import Ended as Ended
-from coord.client.threads import fail_after as fail_after
-'''
-
-TAIL = """
-def entered(manager: AbstractAsyncContextManager[Any]) -> AbstractContextManager[Any]: ...
-def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> Client: ...
+from typing import Literal, Protocol, TypeVar, overload
 """
 
-ON_LOST = "def on_lost(self, function: Callable[[], object]) -> None: ..."
+# The protocol stands for the kit: to import it would make a type checker read the whole server.
+ENTERED_IN_THREADS = """\
+class _Kit(Protocol):
+    async def elected(self) -> int: ...
+
+@overload
+def entered(manager: AbstractAsyncContextManager[_Kit]) -> AbstractContextManager[Ensemble]:
+{documentation}
+@overload
+def entered(manager: AbstractAsyncContextManager[_Client]) -> AbstractContextManager[Client]:
+{documentation}
+@overload
+def entered(manager: AbstractAsyncContextManager[_T]) -> AbstractContextManager[_T]:
+{documentation}
+"""
+
+Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
-@attrs.define
-class Needs:
-    """What the annotations of the stub refer to."""
+class Definition(NamedTuple):
+    """Where a name is made."""
 
-    lines: set[str] = attrs.field(factory=set)
-    classes: set[type] = attrs.field(factory=set)
-
-
-class Types(ast.NodeTransformer):
-    """Turns annotations of a module into those of the stub."""
-
-    def __init__(self, module: ModuleType | None, needs: Needs) -> None:
-        assert module is not None
-        self._module = module
-        self.needs = needs
-        self._origins = {
-            alias.asname or alias.name: node.module
-            for node in ast.parse(inspect.getsource(module)).body
-            if isinstance(node, ast.ImportFrom)
-            for alias in node.names
-        }
-
-    def visit_Constant(self, node: ast.Constant) -> ast.expr:
-        if isinstance(node.value, str):
-            with_names: ast.expr = self.visit(ast.parse(node.value, mode="eval").body)
-            return with_names
-        return node
-
-    def visit_Subscript(self, node: ast.Subscript) -> ast.expr:
-        name = ast.unparse(node.value)
-        if name == "Literal":
-            self.needs.lines.add("from typing import Literal")
-            return node
-        inside: ast.expr = self.visit(node.slice)
-        if name == "Awaitable":
-            return inside
-        found = vars(self._module).get(name)
-        if isinstance(found, type) and issubclass(found, Iteration):
-            return self._iteration(found, inside)
-        return ast.Subscript(self.visit(node.value), inside)
-
-    def visit_Name(self, node: ast.Name) -> ast.expr:
-        name = WITHOUT_WAITING.get(node.id, node.id)
-        found = vars(self._module).get(node.id)
-        if isinstance(found, type) and issubclass(found, Iteration) and found is not Iteration:
-            return self._iteration(found)
-        if isinstance(found, TypeVar):
-            self.needs.lines.add(f'{name} = TypeVar("{name}")')
-        elif isinstance(found, type) and is_remote(found):
-            self.needs.classes.add(found)
-        elif name != node.id:
-            module = "contextlib" if "Context" in name else "collections.abc"
-            self.needs.lines.add(f"from {module} import {name}")
-        elif found is not None:
-            origin = self._origins.get(name, self._module.__name__)
-            origin = "coord.client" if name in client.__all__ else origin
-            self.needs.lines.add(f"from {origin} import {name}")
-        return ast.Name(name)
-
-    def _iteration(self, cls: type, of: ast.expr | None = None) -> ast.expr:
-        """Say what an iteration gives, as the base of its class says."""
-        self.needs.classes.add(Iteration)
-        base = class_tree(cls).bases[0]
-        assert isinstance(base, ast.Subscript)
-        items = Types(inspect.getmodule(cls), self.needs).visit(base.slice)
-        text = ast.unparse(items)
-        for variable in getattr(cls, "__parameters__", ()):
-            assert of is not None
-            text = re.sub(rf"\b{variable.__name__}\b", ast.unparse(of), text)
-        return ast.parse(f"Iteration[{text}]", mode="eval").body
-
-
-def class_tree(cls: type) -> ast.ClassDef:
-    """Return a tree of its own, which may be changed."""
-    tree = ast.parse(class_texts(inspect.getmodule(cls))[cls.__name__]).body[0]
-    assert isinstance(tree, ast.ClassDef)
-    return tree
+    module: str
+    name: str
+    node: ast.stmt | None
+    """None outside of coord."""
 
 
 @cache
-def class_texts(module: ModuleType | None) -> dict[str, str]:
-    """Return the source of each class of a module: `inspect` would read all of it for each."""
-    assert module is not None
-    text = inspect.getsource(module)
-    lines = text.splitlines()
-    classes = (node for node in ast.parse(text).body if isinstance(node, ast.ClassDef))
-    return {node.name: "\n".join(lines[node.lineno - 1 : node.end_lineno]) for node in classes}
+def source(module: str) -> ast.Module:
+    path = ROOT / module.replace(CLIENT, "client").replace(".", "/")  # a link may be missing
+    path = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+    return ast.parse(path.read_bytes(), path)
 
 
-def members(types: Types, cls: type) -> Iterator[ast.stmt]:
-    """What a class has for users."""
-    overloaded: set[str] = set()
-    for node in class_tree(cls).body:
-        if isinstance(node, ast.AnnAssign):
-            yield from attribute(types, node.target, node.annotation)
-        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            if node.name == "__init__":
-                yield from attributes(types, node)
-            elif is_for_users(node) and (node.decorator_list or node.name not in overloaded):
-                yield function(types, node)
-                if "overload" in map(ast.unparse, node.decorator_list):
-                    overloaded.add(node.name)
+@cache
+def statements(module: str) -> dict[str, ast.stmt]:
+    """Return the statement that makes each name of a module, also one under `if TYPE_CHECKING`."""
+    found: dict[str, ast.stmt] = {}
+    for outer in source(module).body:
+        for node in outer.body if isinstance(outer, ast.If) else [outer]:
+            match node:
+                case ast.Import() | ast.ImportFrom():
+                    found |= {each.asname or each.name: node for each in node.names}
+                case ast.Assign(targets=[ast.Name(name)]) | ast.AnnAssign(target=ast.Name(name)):
+                    found[name] = node
+                case ast.ClassDef() | ast.FunctionDef() | ast.AsyncFunctionDef():
+                    found[node.name] = node
+    return found
 
 
-def is_for_users(node: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
+def find(module: str, name: str) -> Definition:
+    """Follow the imports of a name."""
+    node = statements(module).get(name) if module.startswith("coord.") else None
+    if isinstance(node, ast.ImportFrom) and node.module:
+        (alias,) = (each for each in node.names if name == (each.asname or each.name))
+        return find(node.module, alias.name)
+    return Definition(module, name, node)
+
+
+@cache
+def exported(module: str) -> list[str]:
+    return ast.literal_eval(statements(module)["__all__"].value)
+
+
+def lineage(cls: Definition) -> Iterator[Definition]:
+    """Yield a class of coord, and its bases there."""
+    if isinstance(cls.node, ast.ClassDef):
+        yield cls
+        for base in cls.node.bases:
+            yield from lineage(find(cls.module, ast.unparse(base).partition("[")[0]))
+
+
+def is_remote(cls: Definition) -> bool:
+    """As `coord.client.remote.is_remote`."""
+    members = (node for each in lineage(cls) for node in each.node.body)
+    return cls.name != "Answer" and any(isinstance(each, ast.AsyncFunctionDef) for each in members)
+
+
+def is_for_users(node: Function) -> bool:
     is_public = not node.name.startswith("_") or node.name in PROTOCOLS
     return is_public and INTERNAL not in (ast.get_docstring(node) or "")
 
 
-def attribute(types: Types, target: ast.expr, annotation: ast.expr) -> Iterator[ast.stmt]:
-    name = target.attr if isinstance(target, ast.Attribute) else ast.unparse(target)
-    is_internal = any(each in ast.unparse(annotation) for each in INTERNAL_TYPES)
-    if not name.startswith("_") and not is_internal:
-        yield ast.AnnAssign(ast.Name(name), types.visit(annotation), None, simple=1)
+def attributes(body: list[ast.stmt]) -> Iterator[tuple[str, ast.expr, ast.stmt | None]]:
+    """Yield name, type and next statement of each attribute of a class whose type is written."""
+    inits = [each for each in body if getattr(each, "name", "") == "__init__"]
+    given = {each.arg: each.annotation for init in inits for each in init.args.args}
+    for block in (body, *(each.body for each in inits)):
+        for node, below in zip_longest(block, block[1:]):
+            match node:
+                case ast.AnnAssign(target=ast.Name(name) | ast.Attribute(attr=name)):
+                    yield name, node.annotation, below
+                case ast.Assign([ast.Attribute(attr=name)], ast.Constant(value)):
+                    yield name, ast.Name(type(value).__name__), below
+                case ast.Assign([ast.Attribute(attr=name)], ast.Name(value)) if given.get(value):
+                    yield name, given[value], below
 
 
-def attributes(types: Types, init: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[ast.stmt]:
-    """The attributes that a constructor makes, if it says of what type they are."""
-    given = {each.arg: each.annotation for each in init.args.args}
-    for node in init.body:
-        if isinstance(node, ast.AnnAssign):
-            yield from attribute(types, node.target, node.annotation)
-        elif isinstance(node, ast.Assign):
-            annotation = given.get(ast.unparse(node.value))
-            if isinstance(node.value, ast.Constant):
-                annotation = ast.Name(type(node.value.value).__name__)
-            if annotation is not None:
-                yield from attribute(types, node.targets[0], annotation)
+class Stub:
+    """The stub of asyncio, whose types are Trio's; and what that of threads shares with it."""
+
+    module = f"{CLIENT}.asyncio"
+    block = "AbstractAsyncContextManager"
+
+    def __init__(self) -> None:
+        self.imports: set[str] = set()
+        self.variables = {"_T"}
+
+    def text(self) -> str:
+        own = exported(self.module)
+        parts = [self.own(name) for name in own]
+        parts += self.classes([find(CLIENT, name) for name in exported(CLIENT) if name not in own])
+        head = HEAD.format(documentation=self.documentation(source(self.module), indent=""))
+        variables = [f'{name} = TypeVar("{name}")' for name in sorted(self.variables)]
+        lines = [head, *sorted(self.imports), "", *variables, "", *filter(None, parts)]
+        return "\n".join(lines)
+
+    def own(self, name: str) -> str:
+        """Return what the stub says of a name that the flavour has and Trio's client has not."""
+        module, _, node = find(CLIENT if name == "connect" else self.module, name)
+        if name in ("connect", "entered", "shared"):
+            return self.function(module, node, returns="Client" if name == "shared" else None)
+        self.imports.add(f"from {module} import {name} as {name}")
+        return ""
+
+    def classes(self, names: list[Definition]) -> list[str]:
+        """Export the other names of the client; return those that are classes of the stub's own."""
+        self.imports |= {f"from {CLIENT} import {each.name} as {each.name}" for each in names}
+        return []
+
+    def function(
+        self, module: str, node: Function, told: Function | None = None, returns: str | None = None
+    ) -> str:
+        """told: what has the documentation, if not the function itself."""
+        decorators = [ast.unparse(each) for each in node.decorator_list]
+        if {"contextmanager", "scope"} & set(decorators):
+            returns = f"{self.block}[{self.type(module, node.returns.slice)}]"
+        arguments = deepcopy(node.args)
+        for each in ast.walk(arguments):
+            if isinstance(each, ast.arg) and each.annotation is not None:
+                each.annotation = ast.Name(self.type(module, each.annotation))
+        for defaults in (arguments.defaults, arguments.kw_defaults):
+            defaults[:] = [
+                each if isinstance(each, ast.Constant | None) else ast.Constant(...)
+                for each in defaults
+            ]
+        kept = "".join(f"@{each}\n" for each in decorators if each in ("overload", "property"))
+        name = WITHOUT_WAITING.get(node.name, node.name)
+        returns = returns or self.type(module, node.returns)
+        body = self.documentation(told or node) or "    ..."
+        return f"{kept}def {name}({ast.unparse(arguments)}) -> {returns}:\n{body}\n"
+
+    def type(self, module: str, node: ast.expr) -> str:
+        """Return an annotation of a module as the stub has it."""
+        match node:
+            case ast.Constant(str(text)):
+                return self.type(module, ast.parse(text, mode="eval").body)
+            case ast.Constant() | ast.Subscript(ast.Name("Literal")):
+                return ast.unparse(node)
+            case ast.Name(name):
+                return self.named(module, name)
+            case ast.Subscript(ast.Name(name), inside):
+                return self.named(module, name, self.type(module, inside))
+            case ast.Attribute(owner, name):
+                return f"{self.type(module, owner)}.{name}"
+            case ast.BinOp(left, ast.BitOr(), right):
+                return f"{self.type(module, left)} | {self.type(module, right)}"
+            case ast.Tuple(items) | ast.List(items):
+                listed = ", ".join(self.type(module, each) for each in items)
+                return f"[{listed}]" if isinstance(node, ast.List) else listed
+        raise ValueError(f"{module}, line {node.lineno}: no rule for the type {ast.unparse(node)}")
+
+    def named(self, module: str, name: str, inside: str = "") -> str:
+        """Return a type by its name in a module, and import it. inside: its arguments."""
+        found = find(module, name)
+        match found.node:
+            case _ if name not in statements(module):
+                pass  # built in
+            case ast.Import():
+                self.imports.add(ast.unparse(found.node))
+            case ast.Assign(value=ast.Call(ast.Name("TypeVar"))):
+                self.variables.add(name := f"_{name}")
+            case _ if name not in exported(CLIENT):
+                self.imports.add(f"from {found.module} import {name}")
+            case _ if found != find(CLIENT, name):  # as collections.Counter
+                self.imports.add(f"import {found.module}")
+                name = f"{found.module}.{name}"
+        return f"{name}[{inside}]" if inside else name
+
+    def documentation(self, node: ast.AST, indent: str = "    ") -> str:
+        text = ast.get_docstring(node)
+        if text is None:
+            return ""
+        written = ast.unparse(ast.Module([ast.Expr(ast.Constant(self.explain(text)))], []))
+        return textwrap.indent(written, indent)
+
+    def explain(self, text: str) -> str:
+        return re.sub(
+            r"(?<=with )connect\(", f"{self.module.removeprefix('coord.')}.connect(", text
+        )
 
 
-def function(types: Types, node: ast.FunctionDef | ast.AsyncFunctionDef) -> ast.stmt:
-    """Return what a function looks like that does not wait."""
-    decorators = [ast.unparse(each) for each in node.decorator_list]
-    kept = [ast.Name(each) for each in decorators if each in ("overload", "property")]
-    assert node.returns is not None
-    returns = types.visit(node.returns)
-    if {"contextmanager", "scope"} & set(decorators):
-        types.needs.lines.add("from contextlib import AbstractContextManager")
-        returns = ast.Subscript(ast.Name("AbstractContextManager"), returns.slice)
-    arguments = node.args
-    for each in (*arguments.posonlyargs, *arguments.args, *arguments.kwonlyargs, arguments.kwarg):
-        if each is not None and each.annotation is not None:
-            each.annotation = types.visit(each.annotation)
-    unknown = ast.Constant(...)
-    arguments.defaults = [d if isinstance(d, ast.Constant) else unknown for d in arguments.defaults]
-    arguments.kw_defaults = [
-        d if d is None or isinstance(d, ast.Constant) else unknown for d in arguments.kw_defaults
-    ]
-    name = THREADS.name(node.name)
-    body: list[ast.stmt] = [ast.Expr(ast.Constant(...))]
-    made = ast.FunctionDef(name, arguments, body, kept, returns)  # type: ignore[call-overload]
-    return ast.fix_missing_locations(made)
+class StubForThreads(Stub):
+    """Nothing is awaited, so each class that has a coroutine is written anew."""
+
+    module = f"{CLIENT}.blocking"
+    block = "AbstractContextManager"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.imports.add(f"from {CLIENT} import Client as _Client")
+        self.needed = [find(f"{CLIENT}.testing", "Ensemble")]
+
+    def own(self, name: str) -> str:
+        if name != "entered":
+            return super().own(name)
+        told = self.documentation(find(self.module, name).node)
+        return ENTERED_IN_THREADS.format(documentation=told)
+
+    def classes(self, names: list[Definition]) -> list[str]:
+        super().classes([each for each in names if not is_remote(each)])
+        self.needed += filter(is_remote, names)
+        made: dict[Definition, str] = {}
+        while self.needed:  # a class may need others
+            if (cls := self.needed.pop()) not in made:
+                made[cls] = self.class_(cls)
+        return sorted(made.values())
+
+    def class_(self, cls: Definition) -> str:
+        bases = [each for each in cls.node.bases if ast.unparse(each) != "Forgettable"]
+        listed = ", ".join(self.type(cls.module, each) for each in bases)
+        body = textwrap.indent("\n".join(self.members(cls)), "    ")
+        head = f"class {cls.name}({listed}):".replace("()", "")
+        return f"{head}\n{self.documentation(cls.node)}\n\n{body}"
+
+    def members(self, cls: Definition) -> Iterator[str]:
+        for name, annotation, below in attributes(cls.node.body):
+            is_internal = any(each in ast.unparse(annotation) for each in INTERNAL_TYPES)
+            if not name.startswith("_") and not is_internal:
+                told = self.documentation(ast.Module([below], []), indent="")
+                yield f"{name}: {self.type(cls.module, annotation)}\n{told}\n"
+        methods: dict[str, list[Function]] = {}
+        for node in cls.node.body:
+            if isinstance(node, Function):
+                methods.setdefault(node.name, []).append(node)
+        for *overloads, method in methods.values():
+            if is_for_users(method):
+                yield from (
+                    self.function(cls.module, each, method) for each in overloads or [method]
+                )
+        if "lost" in methods:  # the block gives this method to what it holds
+            module, _, body = find(f"{CLIENT}.threads", "ThreadBody")
+            (on_lost,) = (each for each in body.body if getattr(each, "name", "") == "on_lost")
+            yield self.function(module, on_lost)
+
+    def named(self, module: str, name: str, inside: str = "") -> str:
+        found = find(module, name)
+        if name == "Awaitable":
+            return inside
+        if name == Stub.block:
+            return f"{self.block}[{inside}]"
+        if not is_remote(found):
+            return super().named(module, name, inside)
+        if "Iteration" in [each.name for each in lineage(found)][1:]:
+            base = self.type(found.module, found.node.bases[0])  # says what it yields
+            return re.sub(r"\b_\w+", inside, base) if inside else base
+        self.needed.append(found)
+        return f"{name}[{inside}]" if inside else name
+
+    def explain(self, text: str) -> str:
+        return re.sub(r"\bawait |\basync (?=with |for )", "", super().explain(text))
 
 
-def class_of(types: Types, cls: type) -> ast.stmt:
-    tree = class_tree(cls)
-    body = list(members(types, cls))
-    if "lost" in vars(cls):
-        body += ast.parse(ON_LOST).body
-    bases = [types.visit(each) for each in tree.bases if ast.unparse(each) != Forgettable.__name__]
-    made: Any = ast.ClassDef(tree.name, bases, [], body, [])
-    return ast.fix_missing_locations(made)
-
-
-def is_error(each: object) -> bool:
-    return isinstance(each, type) and issubclass(each, Exception)
-
-
-def text() -> str:
-    needs = Needs(classes={client.Client})
-    connect = ast.parse(inspect.getsource(client.connect)).body[0]
-    assert isinstance(connect, ast.AsyncFunctionDef)
-    made = [function(Types(inspect.getmodule(client.Client), needs), connect)]
-    done: set[type] = set()
-    while left := needs.classes - done:
-        made += [class_of(Types(inspect.getmodule(cls), needs), cls) for cls in left]
-        done |= left
-    made.sort(key=lambda node: getattr(node, "name", ""))
-    needs.lines.discard("from coord.client import ZooKeeperError")
-    errors = [name for name, each in vars(client).items() if is_error(each)]
-    needs.lines |= {f"from coord.client import {name} as {name}" for name in errors}
-    written = "\n".join([HEAD, *sorted(needs.lines, reverse=True), *map(ast.unparse, made), TAIL])
-    return ruff("format", ruff("check", written, "--select=I,F401", "--fix", "--quiet"))
-
-
-def ruff(command: str, given: str, *options: str) -> str:
-    run = [sys.executable, "-m", "ruff", command, *options, "--stdin-filename", str(STUB), "-"]
-    return subprocess.run(run, input=given, capture_output=True, text=True, check=True).stdout
+def write() -> None:
+    """Write both stubs; a process that reads one meanwhile gets it whole."""
+    for flavour in (Stub(), StubForThreads()):
+        path = ROOT / "client" / f"{flavour.module.rpartition('.')[2]}.pyi"
+        new = path.with_suffix(f".pyi.{os.getpid()}")
+        new.write_text(flavour.text(), encoding="utf-8")
+        new.replace(path)
 
 
 if __name__ == "__main__":
-    STUB.write_text(text())
+    write()

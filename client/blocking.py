@@ -11,14 +11,25 @@ LockLost, and `held.on_lost(function)` has a function called at once in another 
 
 from contextlib import AbstractAsyncContextManager
 from functools import partial, wraps
+from importlib import import_module
 from typing import Any
 
 from coord import client
+from coord.client import stubs
 from coord.client.bridge import trio_thread
 from coord.client.shared import shared
 from coord.client.threads import THREADS, Ended, ThreadScope, fail_after
 
 __all__ = ["Ended", "connect", "entered", "fail_after", "shared"]
+
+_ELSEWHERE = {
+    "Ensemble": "coord.client.testing",
+    "Iteration": "coord.client.watches",
+    "Operations": "coord.client.operations",
+}
+"""Classes that methods return and `coord.client` does not export."""
+
+stubs.refresh()
 
 
 @wraps(client.connect)
@@ -37,11 +48,8 @@ def entered(manager: AbstractAsyncContextManager[Any]) -> ThreadScope:
 
 
 def __getattr__(name: str) -> Any:
-    """Return a class by the name that it has for Trio, for annotations; errors are the same."""
-    cls = getattr(client, name, None)
-    if isinstance(cls, type) and issubclass(cls, Exception):
-        return cls
-    remote = THREADS.remote_class(cls) if isinstance(cls, type) else None
-    if remote is None:
+    """Return what the client for Trio has by that name: a class that waits as it is here."""
+    if name not in client.__all__ and name not in _ELSEWHERE:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return remote
+    found = getattr(import_module(_ELSEWHERE.get(name, client.__name__)), name)
+    return (isinstance(found, type) and THREADS.remote_class(found)) or found

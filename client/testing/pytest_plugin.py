@@ -167,7 +167,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
     if "anyio_backend" in request.fixturenames:  # an autouse fixture may come before it
         request.node.funcargs["anyio_backend"] = request.getfixturevalue("anyio_backend")
     if not _is_for_trio(request.node):
-        from coord.client.asyncio import ASYNCIO
+        from coord.client.asyncio_tasks import ASYNCIO
         from coord.client.blocking import entered
 
         with entered(in_memory(request.config, str(request.path))) as blocking:

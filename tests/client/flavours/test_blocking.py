@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
 
 import pytest
-import stub
 
 from coord import client
 from coord.client import blocking, bridge, standstill, testing
@@ -266,10 +265,6 @@ def test_who_cannot_have_a_thread_for_clients_does_not_wait_for_one(monkeypatch)
     monkeypatch.delattr(select, "epoll")  # as gevent does
     with pytest.raises(AttributeError, match="epoll"):
         bridge.TrioThread.begin()
-
-
-def test_type_checkers_know_what_is_made_at_run_time():
-    assert stub.STUB.read_text() == stub.text(), "run: python .build/stub.py"
 
 
 def test_a_session_that_outlives_the_caller_has_nothing_of_its_context():

@@ -18,7 +18,7 @@ import attrs
 import trio
 
 from coord import client
-from coord.client.asyncio import ASYNCIO
+from coord.client.asyncio_tasks import ASYNCIO
 from coord.client.bridge import HOME, Body, TrioThread, Visit
 from coord.client.remote import Flavour, Remote
 from coord.client.threads import THREADS

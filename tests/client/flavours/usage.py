@@ -3,7 +3,7 @@
 from typing import assert_type
 
 from coord import client
-from coord.client import Stat, Znode, blocking
+from coord.client import Stat, Znode, blocking, testing
 
 
 def znodes(zk: blocking.Client) -> None:
@@ -64,3 +64,15 @@ async def in_asyncio(hosts: str) -> None:
     async with client.asyncio.connect(hosts, session_timeout=6) as zk, zk.lock("/lock") as held:
         assert_type(zk, client.Client)
         assert_type(held, client.Held)
+        assert_type(zk, client.asyncio.Client)
+        assert_type(held, client.asyncio.Held)
+        assert_type(zk.value("/a"), client.asyncio.Value)
+    assert_type(client.asyncio.shared(hosts), client.asyncio.Client)
+
+
+def with_the_kit() -> None:
+    with blocking.entered(testing.ensemble()) as servers, servers.connect(in_flight=9) as zk:
+        assert_type(servers, blocking.Ensemble)
+        assert_type(zk, blocking.Client)
+        assert_type(servers.elected(), int)
+        servers.expire(zk)

@@ -1,0 +1,178 @@
+"""The stubs of both flavours say what is there at run time, and a checkout keeps them fresh."""
+
+import ast
+import asyncio
+import inspect
+import os
+import re
+import shutil
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+import stub
+import trio
+
+from coord import client
+from coord.client import blocking, testing
+from tests.client.flavours import programs
+from tests.client.flavours.rewriting import FLAVOURS, in_flavour
+from tests.ensemble.commands import run
+from tests.pages import ROOT, blocks, page
+
+PROGRAMS = Path(programs.__file__).read_text()
+STUBS = {each.module: ast.parse(each.text()) for each in (stub.Stub(), stub.StubForThreads())}
+CLASSES = {
+    node.name: node
+    for node in STUBS[blocking.__name__].body
+    if isinstance(node, ast.ClassDef) and not node.name.startswith("_")
+}
+
+
+def declared(body):
+    """The public names that statements of a stub make."""
+    for node in body:
+        if isinstance(node, ast.ImportFrom):
+            yield from (each.name for each in node.names if each.asname == each.name)
+        elif isinstance(node, ast.AnnAssign):
+            yield node.target.id
+        elif isinstance(node, ast.FunctionDef | ast.ClassDef) and not re.match("_[^_]", node.name):
+            yield node.name
+
+
+def parameters(function):
+    return [
+        (each.name, each.kind, each.default is each.empty)
+        for each in inspect.signature(function).parameters.values()
+    ]
+
+
+def made_from(node):
+    """The function that a stub declares."""
+    names = {}
+    exec(f"from __future__ import annotations\ndef f({ast.unparse(node.args)}): ...", names)
+    return names["f"]
+
+
+@pytest.mark.parametrize("name", STUBS)
+def test_a_module_has_the_names_and_functions_of_its_stub(name):
+    module, body = import_module(name), STUBS[name].body
+    assert {*client.__all__, *module.__all__} <= set(declared(body))
+    for each in declared(body):
+        found = getattr(module, each)
+        if each in client.__all__ and each not in (*CLASSES, "connect"):
+            assert found is getattr(client, each)
+    for node in body:
+        if isinstance(node, ast.FunctionDef):
+            assert parameters(made_from(node)) == parameters(getattr(module, node.name))
+            assert ast.get_docstring(node)
+
+
+def test_the_classes_of_asyncio_are_those_of_trio():
+    assert all(
+        getattr(client.asyncio, n) is getattr(client, n) for n in CLASSES.keys() & client.__all__
+    )
+
+
+@pytest.mark.parametrize("name", CLASSES)
+def test_a_class_for_threads_has_the_methods_and_the_documentation_of_its_stub(name):
+    cls, tree = getattr(blocking, name), CLASSES[name]
+    assert words(ast.get_docstring(tree)) == words(cls.__doc__)
+    for base in map(ast.unparse, tree.bases):
+        assert base not in CLASSES or issubclass(cls, getattr(blocking, base))
+    for node in tree.body:
+        if isinstance(node, ast.FunctionDef) and node.name != "on_lost":  # which a block adds
+            member, decorators = getattr(cls, node.name), [each.id for each in node.decorator_list]
+            assert isinstance(member, property) == ("property" in decorators)
+            assert words(ast.get_docstring(node)) == words(member.__doc__)
+            assert node.name.startswith("__") or ast.get_docstring(node)
+            assert decorators or parameters(made_from(node)) == parameters(member)
+
+
+def words(text):
+    return (text or "").replace("client.blocking.connect(", "connect(").split()
+
+
+def inherited(name):
+    bases = [each for each in map(ast.unparse, CLASSES[name].bases) if each in CLASSES]
+    return {*declared(CLASSES[name].body)}.union(*map(inherited, bases))
+
+
+@pytest.mark.parametrize("name", CLASSES)
+def test_the_stub_for_threads_lacks_no_method_that_is_for_users(name):
+    cls = getattr(blocking, name)
+    there = {each for each in dir(cls) if not each.startswith("_")}
+    left = there - inherited(name) - {"get", "items", "keys", "values"}  # those of a Mapping
+    assert [each for each in left if stub.INTERNAL not in getattr(cls, each).__doc__] == []
+
+
+def test_objects_for_threads_have_the_attributes_of_their_stubs():
+    with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
+        (queue := zk.queue("/queue")).put(b"job")
+        with (
+            zk.read_lock("/lock") as held,
+            zk.lead("/lead") as term,
+            zk.lease("/lease", 60) as lease,
+            zk.keep("/kept") as kept,
+            zk.member("/group", client.Instance("a:1").encode()) as member,
+            zk.discover("/group") as found,
+            zk.cache("/group") as cache,
+            zk.double_barrier("/round", 1) as together,
+            zk.transaction() as both,
+            queue.claim() as claim,
+        ):
+            given = (held, term, lease, kept, member, found, cache, together, both, claim)
+            for each in (*given, queue, servers, zk, zk.barrier("/barrier")):
+                assert isinstance(each, getattr(blocking, name := type(each).__name__))
+                assert [n for n in inherited(name) if not hasattr(each, n)] == []
+        assert isinstance(zk.watch("/a"), blocking.Iteration)
+
+
+@pytest.mark.parametrize("flavour", FLAVOURS)
+def test_the_programs_that_type_checkers_accept_run(flavour):
+    exec(in_flavour(PROGRAMS, flavour), names := {"__name__": "programs"})
+    runners = {"trio": trio.run, "asyncio": lambda main: asyncio.run(main())}
+    assert runners.get(flavour, lambda main: main())(names["main"]) == "/locks/nightly"
+
+
+def test_those_programs_use_all_of_the_client_that_the_page_does():
+    ours = [each for each in blocks(page("programs"), "python") if "kazoo" not in each]
+    used = r"\b(?:zk|held|client|term|queue|claim|both|web)\.(\w+)"
+    flavours = {"asyncio", "blocking", "shared"}
+    assert set(re.findall(used, "".join(ours))) - flavours <= set(re.findall(r"\.(\w+)", PROGRAMS))
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    made = shutil.ignore_patterns("*.pyi", "*.so", "__pycache__")
+    for name in (".build", "client", "coord"):
+        shutil.copytree(ROOT / name, tmp_path / name, symlinks=True, ignore=made)
+    return tmp_path
+
+
+def said_by_import(checkout, flavour):
+    done = run(sys.executable, "-c", f"import coord.client.{flavour}", folder=checkout)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def test_the_generator_needs_no_package_and_no_link(checkout):
+    (checkout / "coord" / "client").unlink()
+    done = run(sys.executable, "-I", "-S", ".build/stub.py", folder=checkout)
+    assert done.returncode == 0, done.stderr
+    assert (checkout / "client" / "blocking.pyi").read_text() == stub.StubForThreads().text()
+
+
+def test_a_checkout_writes_stubs_that_are_missing_or_stale_or_says_that_it_cannot(checkout):
+    written, source = checkout / "client" / "blocking.pyi", checkout / "client" / "operations.py"
+    assert said_by_import(checkout, "asyncio") == ""
+    os.utime(written, (0, 0))
+    source.write_text(source.read_text().replace("def who_am_i(", "def who_is_it("))
+    assert said_by_import(checkout, "blocking") == ""
+    assert "def who_is_it(" in written.read_text()
+    os.utime(written, (0, 0))
+    (checkout / "client" / "testing" / "servers.py").write_text("half an edit")
+    assert "may see outdated types of the client: run python" in said_by_import(
+        checkout, "blocking"
+    )

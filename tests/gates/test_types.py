@@ -1,0 +1,168 @@
+"""What mypy and pyright make of users' programs in all three flavours. Each runs once."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+import stub
+from documentation import names
+
+from coord import client
+from tests.client.flavours.rewriting import FLAVOURS, in_flavour
+from tests.pages import ROOT, blocks, page
+
+SLIPS = """\
+from coord import client
+from coord.client import testing
+
+async def slips(zk: client.Client, held: client.Held, hosts: str) -> None:
+    await zk.create("/a", "text")  # slip
+    await zk.queue("/jobs").put("text")  # slip
+    await held.client.set("/a", "text")  # slip
+    await zk.gett("/a")  # slip
+    await zk.delete("/a", recursiv=True)  # slip
+    (await zk.exists("/a")).version  # slip
+    held.token + "1"  # slip
+    zk.lock("/a").token  # slip
+    client.Helt  # slip
+    client.connect(hosts, sesion_timeout=6)  # slip
+    async with testing.ensemble() as servers:
+        servers.connect(sesion_timeout=6)  # slip
+        await servers.expire("zk")  # slip
+"""
+
+WAITING_SLIPS = """\
+    zk.set("/a", b"1")  # slip
+    held.client.delete("/a")  # slip
+    zk.get("/a").data  # slip
+    await held.seconds_left()  # slip
+    with zk.lock("/a"): ...  # slip
+    with client.connect(hosts): ...  # slip
+    with zk.transaction(): ...  # slip
+    for _ in zk.watch("/a"): ...  # slip
+"""
+
+BLOCKING_SLIPS = """\
+async def more(zk: client.blocking.Client, hosts: str) -> None:
+    await zk.get("/a")  # slip
+    async with zk.lock("/a"): ...  # slip
+    async with client.blocking.connect(hosts): ...  # slip
+    async with zk.transaction(): ...  # slip
+    async for _ in zk.watch("/a"): ...  # slip
+    client.blocking.shared(hosts).put("/a", "text")  # slip
+"""
+
+OWN_SLIPS = {
+    "trio": WAITING_SLIPS,
+    "asyncio": in_flavour(WAITING_SLIPS, "asyncio")
+    + '    client.asyncio.shared(hosts).put("/a", b"1")  # slip\n',
+    "blocking": BLOCKING_SLIPS,
+}
+
+UNTYPED = {"Codec.loads", "Codec.dumps", "Codec.encode"}
+"""They take or give what a parser has read, which is of any type."""
+
+INTERNAL = {"forgotten", "is_used", "left_by", "registration"}
+"""Attributes that are not for users."""
+
+
+def everything_public(flavour):
+    """A program that mentions each public name and member; mypy refuses any that contains Any."""
+    lines = ["# mypy: disallow-any-expr", "from coord import client"]
+    lines += [f"print(client.{flavour}.{each})" for each in getattr(client, flavour).__all__]
+    members = defaultdict(set)
+    for each in names():
+        cls, _, member = each.name.partition(".")
+        members[cls].add(member)
+    for cls in sorted(members.keys() & {*client.__all__, *["Ensemble"] * (flavour == "blocking")}):
+        found = stub.find(stub.CLIENT if cls in client.__all__ else f"{stub.CLIENT}.testing", cls)
+        if bases := list(stub.lineage(found)):
+            fields = {name for base in bases for name, *_ in stub.attributes(base.node.body)}
+            shown = sorted(
+                name for name in (members[cls] | fields) - INTERNAL if name[:1].isalpha()
+            )
+            generic = "[int]" * bool(getattr(getattr(client, cls, None), "__parameters__", ()))
+            lines += [
+                f"def use_{cls}(it: client.{flavour}.{cls}{generic}) -> None:",
+                "    print(it)",
+            ]
+            lines += [f"    print(it.{name})" for name in shown if f"{cls}.{name}" not in UNTYPED]
+    return "\n".join(lines) + "\n"
+
+
+def programs():
+    folder = ROOT / "tests" / "client" / "flavours"
+    yield "usage", (folder / "usage.py").read_text()
+    for number, program in enumerate(blocks(page("programs"), "python")):
+        if "kazoo" not in program:
+            yield f"page_{number}", program
+    for flavour in FLAVOURS:
+        yield f"ten_{flavour}", in_flavour((folder / "programs.py").read_text(), flavour)
+        yield f"slips_{flavour}", in_flavour(SLIPS, flavour) + OWN_SLIPS[flavour]
+    for flavour in FLAVOURS[1:]:
+        yield f"public_{flavour}", everything_public(flavour)
+
+
+PROGRAMS = dict(programs())
+
+
+def output(*command, folder):
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=600)
+    assert done.returncode == 1, done.stdout + done.stderr  # for the slips
+    return done.stdout
+
+
+def mypy(folder):
+    """As a user runs it: with no settings of this project, and silent about libraries."""
+    (folder / "mypy.ini").write_text(f"[mypy]\nmypy_path = {ROOT}\nfollow_imports = silent\n")
+    cache = ROOT / ".mypy_cache" / "users"
+    said = output(
+        sys.executable, "-m", "mypy", "--strict", "--cache-dir", cache, ".", folder=folder
+    )
+    return re.findall(r"(?m)^(\S+)\.py:(\d+): error: (.*)", said)
+
+
+def pyright(folder):
+    if shutil.which("pyright") is None:
+        pytest.skip("pyright is not installed: npm install --global pyright")
+    (folder / "pyrightconfig.json").write_text(json.dumps({"extraPaths": [str(ROOT)]}))
+    said = output("pyright", "--outputjson", "--pythonpath", sys.executable, folder=folder)
+    return [
+        (Path(each["file"]).stem, each["range"]["start"]["line"] + 1, each["message"])
+        for each in json.loads(said)["generalDiagnostics"]
+        if each["severity"] == "error"
+    ]
+
+
+@pytest.fixture(scope="module", params=[mypy, pyright])
+def errors(request, tmp_path_factory):
+    """By program: the lines at which a type checker finds an error, and what it says."""
+    stub.write()
+    folder = tmp_path_factory.mktemp("programs")
+    for name, program in PROGRAMS.items():
+        (folder / f"{name}.py").write_text(program)
+    found = defaultdict(dict)
+    for name, line, message in request.param(folder):
+        found[name][PROGRAMS[name].splitlines()[int(line) - 1]] = message
+    return found
+
+
+@pytest.mark.parametrize("kind", ["ten", "page", "usage"])
+def test_right_programs_pass(errors, kind):
+    assert {name: found for name, found in errors.items() if name.startswith(kind) and found} == {}
+
+
+@pytest.mark.parametrize("flavour", FLAVOURS)
+def test_each_slip_is_found_and_nothing_else(errors, flavour):
+    planted = {line for line in PROGRAMS[f"slips_{flavour}"].splitlines() if "# slip" in line}
+    assert set(errors[f"slips_{flavour}"]) == planted
+
+
+@pytest.mark.parametrize("flavour", FLAVOURS[1:])
+def test_each_public_name_is_known_and_none_is_any(errors, flavour):
+    assert errors[f"public_{flavour}"] == {}
