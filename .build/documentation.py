@@ -26,7 +26,7 @@ MACHINERY = {
     "Guard": "checks demand",
     "Held": "given_back lose",
     "Kept": "renew stop",
-    "Lease": "look lose renew stop",
+    "Lease": "given_back look lose renew stop",
     "ExportedSession": "resumable",
     "Member": "be_checked run stop",
     "Session": "end doubt_beside lose_holds",
