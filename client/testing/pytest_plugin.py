@@ -170,6 +170,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
         from coord.client.asyncio_tasks import ASYNCIO
         from coord.client.blocking import entered
 
+        blocking: Any  # its private attributes are in no stub
         with entered(in_memory(request.config, str(request.path))) as blocking:
             is_async = iscoroutinefunction(request.node.obj)
             yield ASYNCIO.wrap(blocking._target, blocking._thread) if is_async else blocking  # noqa: SLF001
