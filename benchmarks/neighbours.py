@@ -54,9 +54,7 @@ ROWS = {
     "shell": HogRow(
         hogs.shell, 20_000, "ls -R, setAcl -R, deleteall of {} znodes", CALM | {"took_s": 10}
     ),
-    "import": HogRow(
-        hogs.importing, 1_000_000, "import of {} znodes", {"megabytes": 256}, ["coord"]
-    ),
+    "import": HogRow(hogs.importing, 300_000, "import of {} znodes", {"megabytes": 128}, ["coord"]),
     "fan-out": HogRow(hogs.fan_out, 100, "5,000 changes for {} recursive watchers", CALM),
     "crowd": HogRow(hogs.crowd, 1500, "one set for {} watchers", CALM),
     "pipelines": HogRow(hogs.pipelines, 12, "{} pipelines of 20,000 reads", CALM),
