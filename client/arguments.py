@@ -3,10 +3,12 @@
 All are ValueErrors, those included that only the encoding of a request finds: EncodeError.
 """
 
+import re
 from collections.abc import Mapping
 from numbers import Real
 from typing import Any
 
+from coord.client.refusals import fault_of_path
 from coord.client.session import ExportedSession
 from coord.wire.records import Acl
 
@@ -24,6 +26,17 @@ def refuse_no_number(name: str, number: object) -> None:
     """Raise ValueError for a text, or anything else, where there must be a number."""
     if not isinstance(number, Real):
         raise ValueError(f"{name} must be a number, not {number!r:.40}")  # noqa: TRY004
+
+
+def refuse_odd_flags(**flags: object) -> None:
+    """Raise ValueError for a number or a text that counts as True, and means something else.
+
+    Such are `ephemeral=30` and `recursive="false"`. What says true does, as 1 and "yes".
+    """
+    for name, flag in flags.items():
+        is_odd = flag and flag != 1 and isinstance(flag, Real | str | bytes)
+        if is_odd and str(flag).lower() not in ("1", "true", "yes", "on"):
+            raise ValueError(f"{name} must be True or False, not {flag!r:.40}")
 
 
 def refuse_fraction(name: str, number: object) -> None:
@@ -60,6 +73,10 @@ def refuse_odd_request(request: Any) -> None:
     """Raise ValueError that names the argument for which a request cannot be encoded, if it can."""
     for part in [each.request for each in getattr(request, "operations", ())] or [request]:
         refuse_odd_data(getattr(part, "data", None))
+        if isinstance(path := getattr(part, "path", ""), str) and re.search(
+            "[\ud800-\udfff]", path
+        ):
+            raise ValueError(f"{path!r}: {fault_of_path(path)}")
         version, acl = getattr(part, "version", 0), getattr(part, "acl", None) or ()
         if not isinstance(version, int):
             raise ValueError(f"version must be a whole number, as stat.version, not {version!r}")  # noqa: TRY004

@@ -1,7 +1,6 @@
 """How tasks of asyncio wait for the thread of their clients, and are cancelled after a loss."""
 
 import asyncio  # noqa: TID251  (for programs that are written with it)
-import logging
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
@@ -22,16 +21,18 @@ from coord.client.bridge import (
     Errand,
     TrioThread,
     Visit,
+    awaited_by,
     is_own,
     loss_in,
     take_back,
 )
 from coord.client.ending import PROCESS
 from coord.client.errors import CLOSED, ClientClosed
+from coord.client.logs import LibraryLog
 from coord.client.remote import Flavour, Remote
 from coord.client.scopes import Enterable
 
-_log = logging.getLogger("client.asyncio")
+_log = LibraryLog("asyncio")
 
 
 class Answers:
@@ -79,9 +80,16 @@ class Answers:
             if isinstance(answer, Visit):
                 answer.refuse()
             elif cancelled is not None and _requests() > requests:
+                _note_wait(cancelled, answer)
                 raise cancelled
             else:
                 return answer
+
+
+def _note_wait(cancelled: asyncio.CancelledError, outcome: Outcome[Any]) -> None:
+    """Say what was waited for: asyncio raises its TimeoutError from this cancellation."""
+    for sentence in awaited_by(outcome):
+        cancelled.add_note(sentence)
 
 
 def _requests() -> int:
@@ -104,9 +112,10 @@ async def _wait(
         while isinstance(outcome := await answers.get(), Visit):
             await _halt_at_exit(give_up)
             await outcome.run()
-    except asyncio.CancelledError:
+    except asyncio.CancelledError as cancelled:
         give_up()
-        refuse(await ended.end(sys.maxsize))
+        refuse(end := await ended.end(sys.maxsize))
+        _note_wait(cancelled, end)
         raise
     await _halt_at_exit(give_up)
     if isinstance(outcome, Error) and outcome.error.args == (CLOSED,):

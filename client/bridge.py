@@ -12,7 +12,6 @@
    made before belongs to the other process.
 """
 
-import logging
 import os
 import select
 import sys
@@ -31,6 +30,7 @@ from coord.client import Answer, Held, Lease, standstill
 from coord.client.askers import ASKER, Asker
 from coord.client.ending import PROCESS, THREAD_NAME
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
+from coord.client.logs import LibraryLog
 from coord.client.watches import Iteration
 from coord.clock import steady_trio
 from coord.frozen import define, frozen
@@ -40,7 +40,7 @@ Result = TypeVar("Result")
 Tell = Callable[["Outcome[Any] | Visit"], object]
 """Takes an outcome from the thread to who waits for it, and before that perhaps visits."""
 
-_log = logging.getLogger("client.bridge")
+_log = LibraryLog("bridge")
 
 HOME: ContextVar[Tell] = ContextVar("HOME")
 """Where this task's outcome goes."""
@@ -51,12 +51,17 @@ LOOK_SECONDS = 5.0
 
 
 class Abandoned(BaseException):
-    """Cancelled before it was done."""
+    """Cancelled before it was done; its arguments say what it waited for, where that is known."""
 
 
 def is_abandoned(outcome: Outcome[Any]) -> bool:
     """Whether it was cancelled before it was done."""
     return isinstance(outcome, Error) and isinstance(outcome.error, Abandoned)
+
+
+def awaited_by(outcome: Outcome[Any]) -> tuple[str, ...]:
+    """Return the sentences that say what a cancelled errand waited for."""
+    return outcome.error.args if isinstance(outcome, Error) and is_abandoned(outcome) else ()
 
 
 def refuse_green(module: str) -> None:
@@ -383,7 +388,11 @@ class Errand:
                 self._attach()
                 if self._is_cancelled:
                     self._scope.cancel()
-                outcome = Value(await self._function())
+                try:
+                    outcome = Value(await self._function())
+                except (trio.Cancelled, BaseExceptionGroup) as cancelled:
+                    outcome = Error(Abandoned(*getattr(cancelled, "__notes__", ())))
+                    raise
         except BaseException as error:  # noqa: BLE001  (it belongs to who waits)
             outcome = Error(error)
         self._end(outcome)
@@ -438,7 +447,7 @@ class ReadErrand(Errand):
         super().stop()
         if self._is_posted:
             self._answer.when_settled(None)
-            self._end(Error(Abandoned()))
+            self._end(Error(Abandoned(f"waited for a server to answer {self._answer}")))
 
 
 class Block:

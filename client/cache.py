@@ -144,7 +144,8 @@ class Cache(Mapping[str, Znode]):
     async def _another(self) -> None:
         if self._has_ended:
             raise ClientClosed("the block of this cache has ended")
-        await self._news.wait()
+        with self._calls.waiting_for("news of", self._feed.path):
+            await self._news.wait()
 
     def end(self) -> None:
         """Let nobody wait for another state. For the client's own use."""
@@ -174,7 +175,7 @@ class CacheStates(Iteration[Tree]):
     def __init__(self, cache: Cache) -> None:
         self._cache = cache
         self._seen = 0
-        super().__init__()
+        super().__init__(cache._calls, cache._feed.path)  # noqa: SLF001
 
     async def _next(self) -> Tree:
         await self._cache.wait_beyond(self._seen)

@@ -5,15 +5,17 @@ Reads whose reply was lost are repeated here: that is always right. For writes i
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any, TypeVar
 
 import trio
 
+from coord.client.arguments import refuse_no_number, refuse_odd_flags
 from coord.client.connection import Decode, Pending
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
 from coord.client.session_loop import SessionLoop
+from coord.client.waiting import note_wait, reply_to, waiting_for
 from coord.client.watch_registry import EventListener, WatchRegistry
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
@@ -103,6 +105,9 @@ class Calls:
                 )
             except ReplyLost:
                 continue
+            except trio.Cancelled as cancelled:
+                self._note_request(cancelled, opcode, request)
+                raise
 
     async def write(
         self,
@@ -112,11 +117,24 @@ class Calls:
         decode: Decode | None = None,
     ) -> Any:
         """Send a request once. Raise ReplyLost when nobody knows what became of it."""
-        return await self.loop.call(opcode, request, session, decode=decode, waits=self.waits)
+        try:
+            return await self.loop.call(opcode, request, session, decode=decode, waits=self.waits)
+        except trio.Cancelled as cancelled:
+            self._note_request(cancelled, opcode, request)
+            raise
+
+    def _note_request(self, cancelled: trio.Cancelled, opcode: OpCode, request: object) -> None:
+        path = self.user_path(getattr(request, "path", None) or "")
+        note_wait(cancelled, reply_to(opcode, path), self.loop)
+
+    def waiting_for(self, what: str, path: str) -> AbstractContextManager[None]:
+        """Note in a cancellation of a block what it waited for, as "the lock" and its full path."""
+        return waiting_for(f"{what} {self.user_path(path)}", self.loop)
 
     async def exchange_all(self, requests: Sequence[Pending]) -> None:
         """Send requests in their order, and wait until each has an outcome."""
-        await self.loop.exchange_all(requests, waits=self.waits)
+        with waiting_for(f"a server to answer {len(requests)} requests", self.loop):
+            await self.loop.exchange_all(requests, waits=self.waits)
 
     async def sync(self, session: Session | None = None) -> None:
         """Wait until the server has all that was written before."""
@@ -232,8 +250,16 @@ async def once_permitted(work: Callable[[], Awaitable[Result]]) -> Result:
             await trio.sleep(PAUSE_SECONDS)
 
 
+def ms_of_ttl(ttl: float) -> int:
+    """Return a time to live as requests have it; raise ValueError for what is no number."""
+    refuse_no_number("ttl", ttl)
+    return round(ttl * 1000)
+
+
 def create_flag(*, ephemeral: bool, sequence: bool, container: bool, ttl: bool) -> CreateFlag:
     """Return the mode of a new znode. Raise ValueError for one that there is not."""
+    refuse_odd_flags(ephemeral=ephemeral, sequence=sequence, container=container)
+    ephemeral, sequence, container = bool(ephemeral), bool(sequence), bool(container)
     if ephemeral + container + ttl > 1:
         raise ValueError("a znode is ephemeral, or a container, or has a ttl")
     if container and sequence:

@@ -18,6 +18,7 @@ from coord.client.arguments import (
     refuse_no_function,
     refuse_no_number,
     refuse_odd_data,
+    refuse_odd_flags,
     refuse_odd_session,
 )
 from coord.client.cache import Cache, open_cache
@@ -80,6 +81,7 @@ from coord.client.servers import open_any
 from coord.client.session import Clock, ExportedSession, Prove, Session
 from coord.client.session_loop import ConnectSettings, SessionLoop
 from coord.client.typed import JSON, Codec, ConfigWatch, Typed
+from coord.client.waiting import patiently, waiting_for
 from coord.client.watch_registry import WatchRegistry
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
 from coord.clock import boottime, steady_trio
@@ -105,9 +107,10 @@ class Client(Operations):
     ancestors, where they are missing.
 
     What can be held, as a lock, is an async context manager. Acquiring waits in a fair queue;
-    without `wait` it looks first, and raises trio.WouldBlock instead of waiting. When the hold can
-    no longer be proved, the body is cancelled and LockLost raised. A task that asks for what it
-    holds already gets a RuntimeError instead of waiting for itself. The arguments that all share:
+    without `wait` it looks first, and raises trio.WouldBlock instead of waiting; with `wait=3`
+    after 3 s. When the hold can no longer be proved, the body is cancelled and LockLost raised.
+    A task that asks for what it holds already gets a RuntimeError instead of waiting for itself.
+    The arguments that all share:
 
     data: tells others who holds it.
     layout: how its znode is named. In our own layout it contends with kazoo's and Curator's, too,
@@ -244,6 +247,7 @@ class Client(Operations):
         path: the znode.
         recursive: whether also those of all below it.
         """
+        refuse_odd_flags(recursive=recursive, fill=fill)
         events = FilledEvents if fill else Events
         return events(self._calls, self._full(path), self._chroot, recursive=recursive)
 
@@ -280,7 +284,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
         """Hold a lock, alone.
@@ -291,13 +295,13 @@ class Client(Operations):
         path: the lock.
         data: what others see of the holder.
         layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(LOCKS, layout, "lock"), data, prove)
-        return hold(Held, path, queue, self._nursery, wait=wait)
+        return patiently(wait, partial(hold, Held, path, queue, self._nursery))
 
     def write_lock(
         self,
@@ -305,7 +309,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
         """Hold a read/write lock alone: no other writer is inside, and no reader.
@@ -317,13 +321,13 @@ class Client(Operations):
 
         path: the lock.
         data: what others see of the holder.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return hold(Held, path, queue, self._nursery, wait=wait)
+        return patiently(wait, partial(hold, Held, path, queue, self._nursery))
 
     def read_lock(
         self,
@@ -331,7 +335,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[ReadHeld]:
         """Hold a read/write lock together with others that read.
@@ -347,13 +351,13 @@ class Client(Operations):
         path: the lock.
         data: what others see of the holder.
         layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
         reading = attrs.evolve(queue, kind="read")
         make = partial(ReadHeld, queue=reading, nursery=self._nursery)
-        return hold(make, path, reading, self._nursery, wait=wait)
+        return patiently(wait, partial(hold, make, path, reading, self._nursery))
 
     def lock_all(
         self,
@@ -361,7 +365,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[tuple[Held, ...]]:
         """Hold several locks, all or none; the holds come in the order of the sorted paths.
@@ -374,7 +378,7 @@ class Client(Operations):
 
         data: what others see of the holder.
         layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
@@ -385,7 +389,7 @@ class Client(Operations):
             raise ValueError("a lock is named twice")
         chosen = layout_of(LOCKS, layout, "lock")
         queues = [(path, self._queue(path, chosen, data, prove)) for path in sorted(paths)]
-        return hold_all(hold(Held, *each, self._nursery, wait=wait) for each in queues)
+        return patiently(wait, partial(hold_all, queues, self._nursery))
 
     def semaphore(
         self,
@@ -394,7 +398,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
         """Hold one of the permits of a semaphore.
@@ -407,7 +411,7 @@ class Client(Operations):
             of the znode, and what stands there counts: `set_limit` changes it. ValueError when
             there is none and None is given. In Curator's layout it is not kept: all must say the
             same.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
 
         Raises LockLost when the permit is lost, and ValueError while kazoo or Curator has a
@@ -430,7 +434,7 @@ class Client(Operations):
             limit,
             data,
         )
-        return hold(Held, path, semaphore, self._nursery, wait=wait)
+        return patiently(wait, partial(hold, Held, path, semaphore, self._nursery))
 
     async def set_limit(self, path: str, limit: int) -> None:
         """Change the limit of a semaphore, which counts at once for all that want a permit.
@@ -453,7 +457,7 @@ class Client(Operations):
         data: bytes = b"",
         *,
         layout: LayoutName = "coord",
-        wait: bool = True,
+        wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Term]:
         """Lead.
@@ -466,13 +470,15 @@ class Client(Operations):
 
         path: the election.
         layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
-        return hold(partial(Term, queue=queue), path, queue, self._nursery, wait=wait)
+        return patiently(
+            wait, partial(hold, partial(Term, queue=queue), path, queue, self._nursery)
+        )
 
     def observe(self, path: str, *, layout: LayoutName = "coord") -> Observation:
         """Iterate over who leads: `Leader`, or None while nobody does.
@@ -693,7 +699,7 @@ class Client(Operations):
         return WorkQueue(path, entries, claims, self._full, self._nursery)
 
     def lease(
-        self, path: str, seconds: float, data: bytes = b"", *, wait: bool = True
+        self, path: str, seconds: float, data: bytes = b"", *, wait: bool | float = True
     ) -> AbstractAsyncContextManager[Lease]:
         """Hold something while a block runs, for so many seconds at a time, across sessions.
 
@@ -714,7 +720,7 @@ class Client(Operations):
         door = self._queue(path, LOCKS["kazoo"], data, None)
         leasing = LeaseContender(self._calls, self._janitor, self._below_root(path), seconds, data,
                                  door)  # fmt: skip
-        return leased(leasing, path, self._nursery, wait=wait)
+        return patiently(wait, partial(leased, leasing, path, self._nursery))
 
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
@@ -803,7 +809,9 @@ async def connect(
     refuse_odd_session(session)
     config = attrs.evolve(ClientConfig.of(hosts), **overrides)
     async with running(config, instruments, session, open_stream, clock) as zk:
-        await zk._calls.loop.connected()  # noqa: SLF001
+        loop = zk._calls.loop  # noqa: SLF001
+        with waiting_for("a session", loop):
+            await loop.connected()
         yield zk
 
 

@@ -216,7 +216,9 @@ def refuse_odd_path(path: str) -> None:
         raise ValueError(f"a path must be a text, as '/app', not {path!r}")  # noqa: TRY004
     if not is_path(path):
         names = [name for name in path.split("/") if name] or ["name"]
-        raise ValueError(f"{path!r} is no path: write {'/' + '/'.join(names)!r}")
+        fault = "ends with a slash" if path.endswith("/") else "has two slashes in a row"
+        fault = fault if path.startswith("/") else "does not begin with a slash"
+        raise ValueError(f"{path!r} is no path: write {'/' + '/'.join(names)!r}; it {fault}")
 
 
 def is_path(path: str) -> bool:

@@ -4,7 +4,6 @@ Replies and events are handled by the reader in the order of the wire. It never 
 tasks it wakes, so nothing that a user does can stop pings or hold up other tasks.
 """
 
-import logging
 import os
 import sys
 from collections import deque
@@ -18,6 +17,8 @@ from coord import jute
 from coord.client.arguments import refuse_odd_request
 from coord.client.config import ClientConfig
 from coord.client.errors import ReplyLost
+from coord.client.logs import LibraryLog
+from coord.client.refusals import refusal
 from coord.client.session import Clock, Proofs, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError
@@ -26,7 +27,6 @@ from coord.wire.errors import (
     DISK_FULL_ZXID,
     BadVersion,
     ConnectionLoss,
-    InvalidAcl,
     NoChildrenForEphemerals,
     NodeExists,
     NoNode,
@@ -34,9 +34,6 @@ from coord.wire.errors import (
     QuotaExceeded,
     SessionExpired,
     SessionMoved,
-    Unimplemented,
-    ZooKeeperError,
-    error_for,
 )
 from coord.wire.frames import FrameError
 from coord.wire.numbers import CreateFlag, OpCode, Xid
@@ -45,7 +42,6 @@ from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
     AuthRequest,
     CreateRequest,
-    CreateTtlRequest,
     GetEphemeralsReply,
     GetEphemeralsRequest,
     PingRequest,
@@ -55,33 +51,11 @@ from coord.wire.requests import (
 # One request on its way: sent, answered, or lost with its connection.
 
 
-def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperError:
-    """Return the error of a request; one that it met for want of the chroot itself says so.
-
-    own: makes of a path at the servers the one that the user knows.
-    """
-    full = getattr(request, "path", None)
-    if full is None:
-        return error_for(code)
-    path = own(full)
-    error = error_for(code, path)
-    makes = isinstance(request, CreateRequest | CreateTtlRequest)
-    needed = (path.rpartition("/")[0] or "/") if makes else path
-    if code == NoNode.code and needed == "/" and path != full:
-        chroot = full if path == "/" else full.removesuffix(path)
-        error.add_note(f"the chroot {chroot} is not there; create -p makes it (makepath=True)")
-    if code == Unimplemented.code and isinstance(request, CreateTtlRequest):
-        error.add_note("the servers permit no time to live; those of coord do with `ttl = true`")
-    if code == InvalidAcl.code:
-        error.add_note('it names nobody, or the id "auth" without an identity: see add_auth')
-    return error
-
-
 Decode = Callable[[bytes], Any]
 """Makes of the body of a reply what the request was about; raises ValueError if it cannot."""
 
 
-_log = logging.getLogger("client.pending")
+_log = LibraryLog("pending")
 
 
 @frozen
@@ -351,6 +325,8 @@ class SessionConnection:
         self._scope = trio.CancelScope()
         self.heard_at = trio.current_time()
         """When the server was last heard, by Trio's clock."""
+        self.refused = ""
+        """Why the server has refused an identity, after which it closes the connection."""
 
     @property
     def stream(self) -> trio.abc.Stream:
@@ -429,7 +405,9 @@ class SessionConnection:
         if self.session is not None:
             self.session.doubts.update(pending.ephemerals)
         # Requests are carried out in their order: this one not before what was answered last.
-        return ReplyLost(max(pending.zxid, self._floor), self.session)
+        lost = ReplyLost(max(pending.zxid, self._floor), self.session)
+        lost.reason = self.refused
+        return lost
 
     @property
     def room(self) -> int:

@@ -94,6 +94,11 @@ class OutcomeUnknown(Telling, ConnectionLoss):
         self.path = path
         """The znode it was about, without the chroot; "" for a transaction."""
 
+    @property
+    def reason(self) -> str:  # type: ignore[override]
+        """Why the reply was lost, where that is known; else ""."""
+        return self.__cause__.reason if isinstance(self.__cause__, ReplyLost) else ""
+
 
 class NotAllPut(Telling):
     """Some of many znodes were not put; the others were.

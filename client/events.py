@@ -63,8 +63,7 @@ class Events(Iteration[Event | Resynced]):
     def __init__(self, calls: Calls, path: str, chroot: str, *, recursive: bool) -> None:
         self._stream = EventQueue(path, recursive=recursive)
         calls.listen(self._stream)
-        super().__init__()
-        self._calls = calls
+        super().__init__(calls, path)
         self._chroot = chroot
         self._has_begun = False
 
@@ -141,7 +140,7 @@ class FilledEvents(Iteration[Event | Resynced]):
 
     def __init__(self, calls: Calls, path: str, chroot: str, *, recursive: bool) -> None:
         self._record = Record(calls, path, recursive=recursive)
-        super().__init__()
+        super().__init__(calls, path)
         self._own = path[len(chroot) :] or "/"
         self._chroot = chroot
         self._recursive = recursive
@@ -192,7 +191,7 @@ class FilledEvents(Iteration[Event | Resynced]):
         self._is_behind = False
         record.events.keep(record.mirror.heard - record.mirror.included)
         znodes = record.mirror.nodes.znodes
-        after = {self._path(below): Known.of(znode.stat) for below, znode in znodes.items()}
+        after = {self._path_of(below): Known.of(znode.stat) for below, znode in znodes.items()}
         self._found.append(Resynced(gap=self._shown is not None))
         if self._shown is not None:
             self._found.extend(differences(self._shown, after, recursive=self._recursive))
@@ -205,12 +204,12 @@ class FilledEvents(Iteration[Event | Resynced]):
         znodes = self._record.mirror.nodes.znodes
         for below in self._record.changed:
             if below in znodes:
-                self._shown[self._path(below)] = Known.of(znodes[below].stat)
+                self._shown[self._path_of(below)] = Known.of(znodes[below].stat)
             else:
-                self._shown.pop(self._path(below), None)
+                self._shown.pop(self._path_of(below), None)
         self._record.changed.clear()
 
-    def _path(self, below: str) -> str:
+    def _path_of(self, below: str) -> str:
         if below == "/":
             return self._own
         return below if self._own == "/" else self._own + below

@@ -21,13 +21,19 @@ async def log_in(connection: SessionConnection, credential: bytes) -> None:
     try:
         told, proof = answer(user, password, challenge, secrets.token_hex().encode())
     except ValueError:
-        raise AuthFailed("the server takes no passwords by SASL") from None
+        raise _refused("the server takes no passwords by SASL") from None
     if await _next_step(connection, told) != proof:
-        raise AuthFailed("the server does not know the password of this client")
+        raise _refused("the server does not know the password of this client")
 
 
 async def _next_step(connection: SessionConnection, token: bytes) -> bytes:
     reply = await connection.ask_first(OpCode.SASL, SaslRequest(token))
     if reply.error:
-        raise AuthFailed("the server refuses the login of this client")
+        raise _refused("the server refuses the login of this client")
     return jute.decode(SaslReply, reply.body)[0].token or b""
+
+
+def _refused(reason: str) -> AuthFailed:
+    error = AuthFailed("SASL")
+    error.reason = reason
+    return error

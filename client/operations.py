@@ -19,12 +19,13 @@ from typing import Literal, overload
 import attrs
 
 from coord.client import lost_replies, puts
-from coord.client.arguments import data_by_path, refuse_no_number
-from coord.client.calls import Calls, acls_of, create_flag
+from coord.client.arguments import data_by_path, refuse_odd_flags
+from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl
 from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
 from coord.client.parallel import for_each
 from coord.client.transactions import Batch, Snapshot, Transaction
+from coord.client.waiting import waiting_for
 from coord.client.znodes import Stat, Znode
 from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
@@ -128,16 +129,16 @@ class Operations:
         Raises NodeExists, NoNode (no parent), NoChildrenForEphemerals, InvalidAcl, Unimplemented
         (no ttl at these servers), SessionExpired (it was ephemeral, and its session has ended).
         """
+        refuse_odd_flags(
+            makepath=makepath, include_data=include_data, idempotent=idempotent, marked=marked
+        )
         marker = f"_c_{uuid.uuid4()}-" if marked else ""
         parent, _, name = self._full(path, sequence=sequence).rpartition("/")
         full = f"{parent}/{marker}{name}"
         flag = create_flag(
             ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl is not None
         )
-        acls = acls_of(acl)
-        if ttl is not None:
-            refuse_no_number("ttl", ttl)
-        ttl_ms = None if ttl is None else round(ttl * 1000)
+        acls, ttl_ms = acls_of(acl), None if ttl is None else ms_of_ttl(ttl)
         decision = lost_replies.created_sequential if sequence else lost_replies.created
         decision = lost_replies.created_marked if marked else decision
         while True:
@@ -193,6 +194,7 @@ class Operations:
 
         Raises NoChildrenForEphemerals, InvalidAcl.
         """
+        refuse_odd_flags(idempotent=idempotent)
         acls = acls_of(acl)
         return await puts.put(self._requests, self._full(path), value, acls, idempotent=idempotent)
 
@@ -244,6 +246,7 @@ class Operations:
 
         Raises NoNode, BadVersion, NotEmpty.
         """
+        refuse_odd_flags(recursive=recursive, idempotent=idempotent)
         full = self._full(path)
         if recursive:
             found = None if version == -1 else await self._requests.exists(full)
@@ -327,6 +330,7 @@ class Operations:
 
         Raises NoNode, BadVersion.
         """
+        refuse_odd_flags(idempotent=idempotent)
         full = self._full(path)
         while True:
             try:
@@ -400,6 +404,7 @@ class Operations:
 
         Raises NoNode.
         """
+        refuse_odd_flags(include_data=include_data)
         children, stat = await self._requests.children(self._full(path))
         return (children, stat) if include_data else children
 
@@ -475,7 +480,8 @@ class Operations:
         Raises AuthFailed; the connection is made anew then.
         """
         secret = credential.encode() if isinstance(credential, str) else credential
-        await self._requests.loop.add_auth(scheme, secret)
+        with waiting_for("a server to answer add_auth", self._calls.loop):
+            await self._requests.loop.add_auth(scheme, secret)
 
     async def who_am_i(self) -> list[tuple[str, str]]:
         """Return scheme and id of each identity that the server knows of.
@@ -530,6 +536,7 @@ class Operations:
         path: the znode.
         recursive: whether also for all below it.
         """
+        refuse_odd_flags(recursive=recursive)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
         request = AddWatchRequest(self._full(path), mode)
         try:

@@ -6,7 +6,6 @@ for: the next one is tried beside it, and the first connection that stands is ta
 """
 
 import contextlib
-import logging
 import os
 import random
 import socket
@@ -20,6 +19,7 @@ import trio
 
 from coord import names
 from coord.client.config import ClientConfigError, OpenStream, is_service
+from coord.client.logs import LibraryLog
 from coord.frozen import define
 from coord.pem import reason_of
 from coord.wire.address import Address
@@ -44,7 +44,7 @@ WINSOCK = 10_000
 """From here on the numbers of errors are those of Windows, which `os.strerror` does not know."""
 NO_NAME = "no answer yet, perhaps from the name server"
 
-_log = logging.getLogger("client.servers")
+_log = LibraryLog("servers")
 
 
 class Unreachable(OSError):  # noqa: N818  (named after what happened)

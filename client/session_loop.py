@@ -5,12 +5,12 @@ answer reads, on a session of its own that proves nothing. The search for a bett
 meanwhile; when one is found, everything moves there at once.
 """
 
-import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from typing import Any
 
 import attrs
@@ -31,6 +31,8 @@ from coord.client.connection import (
 from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse, ReplyLost, SessionChanged
 from coord.client.instruments import Call, Instruments, State
 from coord.client.login import SASL, log_in
+from coord.client.logs import LibraryLog
+from coord.client.refusals import refused_identity
 from coord.client.servers import ServerList, Unreachable
 from coord.client.session import Clock, ExportedSession, Hold, Prove, Session, Watchdog
 from coord.client.watch_registry import WatchRegistry
@@ -50,7 +52,7 @@ LASTING_SECONDS = 1.0
 LOGGED = 10
 """How many of the requests that the end leaves without an outcome are named in the log."""
 
-_log = logging.getLogger("client.keeper")
+_log = LibraryLog("keeper")
 
 
 @frozen
@@ -195,7 +197,8 @@ class SessionLoop:
                     lambda connection: connection.post_auth(scheme, credential), None
                 )
         if reply.error:
-            raise error_for(reply.error)
+            is_refused = reply.error == AuthFailed.code
+            raise refused_identity(scheme) if is_refused else error_for(reply.error)
         self.settings.identities.append(Auth(scheme, credential))
 
     # Requests: in their order, to the connection there is, or to the next one.
@@ -614,7 +617,7 @@ class SessionLoop:
         for identity in self.settings.identities:
             if identity.scheme != SASL:
                 posted = connection.post_auth(identity.scheme, identity.credential)
-                posted.then = self._check_credential
+                posted.then = partial(self._check_credential, connection, identity.scheme)
         self._connection, self._was_connected = connection, True
         self.since = trio.current_time()
         self._tell_state()
@@ -628,10 +631,12 @@ class SessionLoop:
                 except AuthFailed as error:
                     self._fail(error)
 
-    def _check_credential(self, reply: Reply) -> None:
+    def _check_credential(self, connection: SessionConnection, scheme: str, reply: Reply) -> None:
         """When a credential that was good is refused now, no connection can do what was asked."""
         if reply.error:
-            self._fail(AuthFailed("the server refuses a credential of this client"))
+            error = refused_identity(scheme)
+            connection.refused = error.reason
+            self._fail(error)
 
     def _detach(self, connection: SessionConnection) -> None:
         if self._refusal is None:

@@ -102,7 +102,7 @@ class Sharing:
     def _open(self) -> tuple[ThreadScope, Client]:
         left = seconds_left()
         if not self._opening.acquire(timeout=-1 if left is None else left):
-            raise TimeoutError("there is no session yet")
+            raise TimeoutError(f"there is no session yet: no server answered: {self._config.hosts}")
         try:
             if (opened := self._opened) is None:
                 scope = THREADS.block(trio_thread(), self._connect)

@@ -29,6 +29,7 @@ from coord.client.bridge import (
     Errand,
     TrioThread,
     Visit,
+    awaited_by,
     is_abandoned,
     is_own,
     loss_in,
@@ -299,7 +300,7 @@ class ThreadScope(ThreadBody, Enterable):
             raise outcome.error
         if error is None and is_abandoned(outcome):
             _demand_bodies()
-            raise TimeoutError("it took too long")
+            raise _too_late(outcome)
         if error is not None:
             error.__traceback__ = trace  # without its way through the thread
         return isinstance(outcome, Value)
@@ -319,6 +320,10 @@ class ThreadScope(ThreadBody, Enterable):
                 if not isinstance(outcome, Visit):
                     return outcome
                 outcome.refuse()
+
+
+def _too_late(outcome: Outcome[Any]) -> TimeoutError:
+    return TimeoutError(f"it took too long: {'; '.join(awaited_by(outcome))}".removesuffix(": "))
 
 
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
@@ -365,7 +370,7 @@ def _wait(
         give_up()
         outcome = end()
         if is_abandoned(outcome):
-            raise TimeoutError("it took too long") from None
+            raise _too_late(outcome) from None
     except BaseException:
         give_up()
         refuse(end())

@@ -21,10 +21,11 @@ from weakref import ref
 import attrs
 
 from coord import jute
-from coord.client.calls import Calls, acls_of, create_flag
-from coord.client.connection import Decode, Pending, refusal
+from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl
+from coord.client.connection import Decode, Pending
 from coord.client.errors import OutcomeUnknown, ReplyLost
 from coord.client.logs import LibraryLog
+from coord.client.refusals import refusal
 from coord.client.scopes import Forgettable
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
@@ -225,7 +226,7 @@ class Transaction(Forgettable):
         full = self._full(path, sequence=sequence)
         acls = acls_of(acl)
         if ttl is not None:
-            timed = CreateTtlRequest(full, value, acls, flag, round(ttl * 1000))
+            timed = CreateTtlRequest(full, value, acls, flag, ms_of_ttl(ttl))
             self._operations.append(MultiOperation(OpCode.CREATE_TTL, timed))
         else:
             opcode = OpCode.CREATE_CONTAINER if container else OpCode.CREATE
@@ -366,6 +367,9 @@ class Answer(Pending, Generic[Result]):
         super().__init__(opcode, request)
         self._decode = decode
         self._own = own
+
+    def __str__(self) -> str:
+        return f"{self.opcode.name.lower()} {self._own(self.path)}"
 
     def result(self) -> Result:
         """Return the outcome; raise the error that it was, or OutcomeUnknown for a lost write."""

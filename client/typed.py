@@ -372,15 +372,15 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         self, calls: Calls, full: str, path: str, cls: type[Settings], codec: Codec
     ) -> None:
         self._watch = Watch(calls, full)
-        self._path = path
+        self._named = path
         self._cls = cls
         self._codec = codec
         self._last_good: Settings | None = None
-        super().__init__()
+        super().__init__(calls, full)
 
     async def _next(self) -> Settings | BadConfig[Settings]:
         znode = await self._watch.__anext__()
-        problems: tuple[str, ...] = (f"{self._path} does not exist",)
+        problems: tuple[str, ...] = (f"{self._named} does not exist",)
         if znode is not None:
             try:
                 self._last_good = self._codec.decode(znode.data, self._cls)
@@ -389,7 +389,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
             else:
                 return self._last_good
         stat = None if znode is None else znode.stat
-        return BadConfig(self._path, problems, self._last_good, stat)
+        return BadConfig(self._named, problems, self._last_good, stat)
 
     def _leave(self) -> None:
         self._watch.stop()

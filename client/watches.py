@@ -27,7 +27,10 @@ class Iteration(Generic[Item]):
 
     _is_closed = True
 
-    def __init__(self) -> None:
+    def __init__(self, calls: Calls | None = None, path: str = "") -> None:
+        if calls is not None:
+            self._calls = calls
+        self._path = path
         self._is_closed = False
         self._returned: list[Item] = []
         self._waiting: set[trio.CancelScope] = set()
@@ -43,7 +46,10 @@ class Iteration(Generic[Item]):
         with trio.CancelScope() as waiting:
             self._waiting.add(waiting)
             try:
-                return await self._next()
+                if not self._path:
+                    return await self._next()
+                with self._calls.waiting_for("news of", self._path):
+                    return await self._next()
             finally:
                 self._waiting.discard(waiting)
         self._leave()  # once more, for what it has begun to wait for as it was closed
@@ -93,9 +99,7 @@ class Watch(Iteration[Znode | None]):
 
     def __init__(self, calls: Calls, path: str) -> None:
         self._waiter = calls.watches.wait_for(path, WatcherType.DATA)
-        super().__init__()
-        self._calls = calls
-        self._path = path
+        super().__init__(calls, path)
         self._last: tuple[int, int, int] | None = None
         self._has_last = False
 
@@ -130,9 +134,7 @@ class ChildrenWatch(Iteration[list[str] | None]):
 
     def __init__(self, calls: Calls, path: str) -> None:
         self._waiter = calls.watches.wait_for(path, WatcherType.CHILDREN)
-        super().__init__()
-        self._calls = calls
-        self._path = path
+        super().__init__(calls, path)
         self._last: tuple[int, int, int] | None = None
         self._has_last = False
 
@@ -170,7 +172,7 @@ class TreeWatch(Iteration[Tree]):
 
     def __init__(self, calls: Calls, path: str) -> None:
         self._feed = Feed(calls, path)
-        super().__init__()
+        super().__init__(calls, path)
         self._seen = 0
 
     async def _next(self) -> Tree:

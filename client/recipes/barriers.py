@@ -55,6 +55,7 @@ from coord.client.recipes.locks import Displaced, Held, Place, holding, join, pr
 from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
+from coord.client.waiting import waiting_for
 from coord.client.watch_registry import WatchSet
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
@@ -145,7 +146,8 @@ class Barrier:
                 waiter.lower_flag()
                 if await self._calls.exists(self._full, watch=True) is None:
                     return
-                await waiter.wait()
+                with self._calls.waiting_for("the opening of the barrier", self._full):
+                    await waiter.wait()
         finally:
             self._calls.watches.leave(waiter)
 
@@ -359,9 +361,11 @@ class DoubleBarrier:
 @scope
 async def entered(barrier: DoubleBarrier, path: str, nursery: trio.Nursery) -> AsyncIterator[Round]:
     """Enter, run the body, and leave together with the others; at once when the body fails."""
-    member = await barrier.enter()
+    with waiting_for(f"the others to enter the barrier {path}", barrier.calls.loop):
+        member = await barrier.enter()
     held = Round(path, member.token, barrier.prove, member, barrier.calls,
                  number=member.number, count=len(member.round))  # fmt: skip
     async with holding(held, nursery, barrier.janitor):
         yield held
-    await barrier.leave(member)
+    with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
+        await barrier.leave(member)

@@ -30,6 +30,7 @@ import trio
 from coord.client.cache import Cache, open_cache
 from coord.client.calls import Calls
 from coord.client.scopes import scope
+from coord.client.waiting import waiting_for
 from coord.frozen import define, frozen
 from coord.lazy import LazyModule
 
@@ -288,7 +289,9 @@ class Discovery:
             try:
                 instance = self.pick(key)
             except NoInstance:
-                await self._cache.wait_beyond(seen)
+                loop = self._cache._calls.loop  # noqa: SLF001
+                with waiting_for(f"an instance of {self.path}", loop):
+                    await self._cache.wait_beyond(seen)
             else:
                 await trio.lowlevel.checkpoint()
                 return instance

@@ -417,7 +417,8 @@ async def leased(
     leasing: LeaseContender, path: str, nursery: trio.Nursery, *, wait: bool = True
 ) -> AsyncIterator[Lease]:
     """Take a lease, hold it while the body runs, and give it back."""
-    turn = await leasing.door.lines.take(f"{leasing.parent} as a lease", alone=True, wait=wait)
+    with leasing.calls.waiting_for("the lease", leasing.parent):
+        turn = await leasing.door.lines.take(f"{leasing.parent} as a lease", alone=True, wait=wait)
     try:
         async with _leased(leasing, path, nursery, wait=wait) as lease:
             yield lease
@@ -429,7 +430,8 @@ async def leased(
 async def _leased(
     leasing: LeaseContender, path: str, nursery: trio.Nursery, *, wait: bool
 ) -> AsyncIterator[Lease]:
-    term = await leasing.acquire(wait=wait)
+    with leasing.calls.waiting_for("the lease", leasing.parent):
+        term = await leasing.acquire(wait=wait)
     lease = Lease(leasing.calls, path, term, leasing.seconds, leasing.record)
     if lease.seconds_left() <= 0:  # another may have it by now
         await leasing.janitor.remove(term)

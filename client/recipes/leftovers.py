@@ -24,7 +24,14 @@ from coord.client.recipes.layouts import is_of_a_hold
 from coord.client.recipes.multi import MultiFailed
 from coord.client.session import Session
 from coord.frozen import define
-from coord.wire.errors import BadVersion, NoNode, SessionExpired, Unimplemented, ZooKeeperError
+from coord.wire.errors import (
+    AuthFailed,
+    BadVersion,
+    NoNode,
+    SessionExpired,
+    Unimplemented,
+    ZooKeeperError,
+)
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
 
@@ -190,6 +197,8 @@ class Janitor:
             except ClientClosed:
                 pass  # the session is being closed, or will expire
             except ZooKeeperError as error:
+                if isinstance(error, AuthFailed) and leftover.is_owned:
+                    return  # the client has ended, and the znode goes with its session
                 where = leftover.path or f"{leftover.parent}/{leftover.marker}"
                 _log.warning("%s stays behind: %r", where, error)
             return

@@ -9,7 +9,6 @@ A task that is certain to wait for itself gets an error. A task that may be awai
 as its child, waits, and the log names both.
 """
 
-import logging
 from collections.abc import Iterator
 
 import attrs
@@ -17,9 +16,10 @@ import trio
 
 from coord.client import standstill
 from coord.client.askers import ASKER, PARENTS, Asker, TrioAsker, note_parent
+from coord.client.logs import LibraryLog
 from coord.frozen import define
 
-_log = logging.getLogger("client.recipes.lines")
+_log = LibraryLog("recipes.lines")
 
 
 @define(eq=False)

@@ -27,7 +27,7 @@ or, when it is written to the same ensemble, go by `held.client` or in a `held.t
 """
 
 import datetime
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar
@@ -38,7 +38,7 @@ import trio
 from coord import jute
 from coord.client.arguments import refuse_fraction
 from coord.client.calls import OPEN_ACL, Calls
-from coord.client.connection import Decode, Pending, refusal
+from coord.client.connection import Decode, Pending
 from coord.client.errors import (
     BLOCK_ENDED,
     CLOSED,
@@ -58,10 +58,12 @@ from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.recipes.lines import Lines, Turn
 from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.strays import Sweeping, may_hold
+from coord.client.refusals import refusal
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.standstill import watch_end
 from coord.client.transactions import Guard, Transaction
+from coord.client.waiting import patiently, waiting_for
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
 from coord.clock import time_of_day
@@ -691,7 +693,7 @@ class ReadHeld(Held):
     _queue: Queue = attrs.field(kw_only=True, repr=False)
     _nursery: trio.Nursery = attrs.field(kw_only=True, repr=False)
 
-    def upgrade(self, *, wait: bool = True) -> AbstractAsyncContextManager[Held]:
+    def upgrade(self, *, wait: bool | float = True) -> AbstractAsyncContextManager[Held]:
         """Be alone for a while, without giving the lock back in between.
 
             async with zk.read_lock("/table") as reading:
@@ -707,7 +709,7 @@ class ReadHeld(Held):
         """
         self._demand_block()
         queue = attrs.evolve(self._queue, kind="upgrade", base=self._place)
-        return hold(Held, self.path, queue, self._nursery, wait=wait)
+        return patiently(wait, partial(hold, Held, self.path, queue, self._nursery))
 
 
 AnyHeld = TypeVar("AnyHeld", bound=Held)
@@ -724,7 +726,8 @@ async def hold(
 ) -> AsyncIterator[AnyHeld]:
     """Acquire something, then hold it while the body runs."""
     began = source.calls.loop.settings.clock()
-    place = await source.acquire(wait=wait)
+    with waiting_for(f"its turn at {path}", source.calls.loop):
+        place = await source.acquire(wait=wait)
     held = make(path, place.token, source.prove, place, source.calls)
     waited = held._since - began  # noqa: SLF001
     source.calls.loop.instruments.lock_waited(path, place.token, waited)
@@ -771,13 +774,14 @@ async def holding(held: Held, nursery: trio.Nursery, janitor: Janitor) -> AsyncI
 
 @scope
 async def hold_all(
-    locks: Iterable[AbstractAsyncContextManager[AnyHeld]],
-) -> AsyncIterator[tuple[AnyHeld, ...]]:
-    """Hold several things, acquired in the order given: all of them, or none.
+    queues: Sequence[tuple[str, Queue]], nursery: trio.Nursery, *, wait: bool
+) -> AsyncIterator[tuple[Held, ...]]:
+    """Hold several locks, acquired in the order given: all of them, or none.
 
     When one is lost before all are held, those held already are given back. LockLost then tells
     the caller, who has not begun with anything, as it tells of any loss.
     """
+    locks = (hold(Held, *each, nursery, wait=wait) for each in queues)
     async with AsyncExitStack() as stack:
         yield tuple([await stack.enter_async_context(each) for each in locks])
 

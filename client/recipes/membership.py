@@ -40,6 +40,7 @@ from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.scopes import resting_on, scope
 from coord.client.session import Session
 from coord.client.transactions import Guard
+from coord.client.waiting import waiting_for
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Stat
 from coord.frozen import define
@@ -161,7 +162,8 @@ class Member:
             if or_out and self._is_out:
                 return
             self._demand_block()
-            await self._lot.park()
+            with waiting_for(f"the znode of the member {self.path}", self._calls.loop):
+                await self._lot.park()
 
     def _demand_block(self) -> None:
         if self.failure is not None:
@@ -303,7 +305,7 @@ class Members(Iteration[dict[str, bytes]]):
     def __init__(self, calls: Calls, path: str) -> None:
         self._states = TreeWatch(calls, path)
         self._last: dict[str, bytes] | None = None
-        super().__init__()
+        super().__init__(calls, path)
 
     async def _next(self) -> dict[str, bytes]:
         while True:

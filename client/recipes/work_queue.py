@@ -32,6 +32,7 @@ import random
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Any
 
 import attrs
@@ -49,6 +50,7 @@ from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
+from coord.client.waiting import patiently, waiting_for
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
 from coord.frozen import define, frozen
@@ -655,7 +657,8 @@ async def claim(
     wait: bool = True,
 ) -> AsyncIterator[Claim]:
     """Claim an entry, hold it while the body runs, and let it go or give it back."""
-    claimed = await claims.acquire(wait=wait)
+    with waiting_for(f"an entry of the queue {path}", claims.calls.loop):
+        claimed = await claims.acquire(wait=wait)
     held = Claim(path, claimed.token, claims.prove, claimed, claims.calls, claimed=claimed,
                  last_attempt=claims.attempts, full=full, marks=claims.places.marks,
                  nursery=nursery)  # fmt: skip
@@ -714,7 +717,7 @@ class WorkQueue:
         """
         return await self._entries.put(data, guard)
 
-    def claim(self, *, wait: bool = True) -> AbstractAsyncContextManager[Claim]:
+    def claim(self, *, wait: bool | float = True) -> AbstractAsyncContextManager[Claim]:
         """Work on an entry while a block runs.
 
             async with queue.claim() as claim:
@@ -726,7 +729,7 @@ class WorkQueue:
         raised. After so many attempts as the queue allows it is put with the dead. Raises
         ValueError where kazoo has entries of its own.
         """
-        return claim(self._claims, self.path, self._full, self._nursery, wait=wait)
+        return patiently(wait, partial(claim, self._claims, self.path, self._full, self._nursery))
 
     async def size(self) -> int:
         """Return the number of entries, claimed or not; dead ones are not counted.

@@ -20,6 +20,7 @@ from coord.cli.console import (
     in_seconds,
     progress,
     shown_time,
+    with_reasons,
 )
 from coord.cli.following import Habits, followed
 from coord.cli.servers import client_config, hosts_option, shown
@@ -110,7 +111,7 @@ def _ends(file: str, hosts: str) -> Ends:
         OperationTimeout: (UNAVAILABLE, lambda _: stuck),
         ZooKeeperError: (
             UNAVAILABLE,
-            lambda error: f"the backup was given up: {type(error).__name__}",
+            lambda error: with_reasons(f"the backup was given up: {type(error).__name__}", error),
         ),
         OSError: (REFUSED, lambda error: f"{file} cannot be written: {error.strerror}"),
         (DataFolderError, ValueError): (WRONG, str),

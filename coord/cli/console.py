@@ -38,6 +38,12 @@ Ends = Mapping[type[Exception] | tuple[type[Exception], ...], tuple[int, Callabl
 """What may go wrong -> the exit status and what is said of it. The first that fits counts."""
 
 
+def with_reasons(sentence: str, error: BaseException) -> str:
+    """Return a sentence about a refusal, and behind it what the client can tell of its cause."""
+    told = (getattr(error, "reason", ""), *getattr(error, "__notes__", ()))
+    return "; ".join(filter(None, (sentence, *told)))
+
+
 def give_up(sentence: str, status: int) -> NoReturn:
     """End with one line on standard error."""
     print(f"coord: {sentence}", file=sys.stderr)

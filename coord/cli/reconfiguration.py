@@ -19,6 +19,7 @@ from coord.cli.console import (
     Ends,
     explained,
     give_up,
+    with_reasons,
 )
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
 from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, ZooKeeperError, connect
@@ -129,7 +130,10 @@ def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) 
         trio.TooSlowError: (UNAVAILABLE, lambda _: no_answer),
         Unimplemented: (REFUSED, lambda _: another),
         ConnectionLoss: (UNAVAILABLE, lambda _: lost),
-        ZooKeeperError: (REFUSED, lambda error: f"refused: {type(error).__name__}"),
+        ZooKeeperError: (
+            REFUSED,
+            lambda error: with_reasons(f"refused: {type(error).__name__}", error),
+        ),
         ValueError: (WRONG, str),
     }
     with explained(ends):

@@ -18,7 +18,7 @@ import click
 import trio
 
 from coord import unix
-from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG
+from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, with_reasons
 from coord.cli.hangups import Hangups
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, shown
 from coord.client import Client, ClientConfig, ZooKeeperError, connect
@@ -79,7 +79,7 @@ class Running(abc.ABC):
             except ZooKeeperError as error:
                 path = self.path if self.path.isprintable() else repr(self.path)
                 sentence = f"{type(error).__name__}: {path}"
-                self._give_up("; ".join([sentence, *getattr(error, "__notes__", ())]), REFUSED)
+                self._give_up(with_reasons(sentence, error), REFUSED)
             except ValueError as error:
                 self._give_up(str(error), WRONG)
             nursery.cancel_scope.cancel()

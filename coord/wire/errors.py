@@ -14,6 +14,11 @@ class ZooKeeperError(Exception):
 
     code: ClassVar[int]
     """The number on the wire."""
+    reason = ""
+    """At the client: what it can tell of the cause, beyond the code."""
+
+    def __str__(self) -> str:
+        return ": ".join(filter(None, (super().__str__(), self.reason)))
 
 
 class RuntimeInconsistency(ZooKeeperError):

@@ -139,7 +139,7 @@ async def test_servers_that_do_not_serve_are_named_in_error_and_log(autojump_clo
         await connecting.__aenter__()
     for text in (str(caught.value), caplog.messages[0]):
         assert "mute:2181: no answer" in text
-        assert "gone:2181: refused" in text
+        assert "gone:2181: Connection refused" in text
         assert "[::1]:2181: no answer yet" in text
     assert trio.current_time() == pytest.approx(6)
 

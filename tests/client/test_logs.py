@@ -1,5 +1,6 @@
 """`coord` governs the library's log, and what a program has set for `client` counts as well."""
 
+import ast
 import logging
 import sys
 from logging.config import dictConfig
@@ -8,6 +9,7 @@ from types import ModuleType
 import pytest
 
 from coord.client.logs import LibraryLog
+from tests.pages import ROOT
 
 
 class KeptLines(logging.Handler):
@@ -79,3 +81,13 @@ def test_lines_bear_their_former_name_for_a_program_that_configures_neither(hear
 def test_a_program_with_a_module_client_has_that_logger_to_itself(heard, monkeypatch):
     monkeypatch.setitem(sys.modules, "client", ModuleType("client"))
     assert heard({"client": INFO | A | ALONE}) == {"root": f"{NEW} w"}
+
+
+def test_every_logger_of_the_library_has_both_names_and_is_in_the_manual():
+    manual = (ROOT / "docs" / "client.md").read_text()
+    for path in (ROOT / "client").rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
+            assert called != "logging.getLogger" or path.name == "logs.py", path
+            if called == "LibraryLog" and node.args:
+                assert f"`{node.args[0].value}`" in manual, path

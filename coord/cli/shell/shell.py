@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from coord.cli.console import REFUSED, UNAVAILABLE, WRONG
+from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, with_reasons
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, shown
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
@@ -173,7 +173,7 @@ class Shell:
             error = _first(group)
             kind = type(error).__name__
             sentence = f"{name}: {kind}: {' '.join(words[1:])}"
-            self._fail(REFUSED, kind, "; ".join([sentence, *getattr(error, "__notes__", ())]))
+            self._fail(REFUSED, kind, with_reasons(sentence, error))
         except* (NotConnected, ClientClosed):
             self._fail(REFUSED, "NotConnected", f"{name}: there is no session; write: connect")
         except* trio.TooSlowError:

@@ -1,0 +1,62 @@
+"""A time limit that passes says what was waited for, in threads and in asyncio as in Trio."""
+
+import asyncio
+import socket
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import testing
+from tests.client.flavours.test_asyncio import in_asyncio
+from tests.client.test_reasons import enter, told
+
+
+@pytest.fixture
+def dead():
+    """The address of a port of this test at which nobody listens."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{bound.getsockname()[1]}"
+
+
+def test_a_thread_is_told_which_lock_it_waited_for():
+    with (
+        client.blocking.entered(testing.ensemble(replicas=1)) as servers,
+        servers.connect() as zk,
+        servers.connect() as other,
+        other.lock("/a"),
+    ):
+        late = pytest.raises(TimeoutError, match="took too long: waited for its turn at /a")
+        with late, client.blocking.fail_after(0.2), zk.lock("/a"):
+            pass
+        with pytest.raises(trio.WouldBlock, match="its turn at /a"), zk.lock("/a", wait=0.2):
+            pass
+        with zk.lock("/b", wait=20) as held:
+            held.check()
+
+
+def test_a_thread_is_told_that_no_server_answered(dead):
+    late = pytest.raises(TimeoutError, match=f"a session; no server answered: .*({dead}|tried)")
+    with late, client.blocking.fail_after(0.3):
+        client.blocking.shared(dead).get("/a")
+
+
+@in_asyncio
+async def test_a_task_is_told_which_lock_it_waited_for(servers, zk):
+    async with servers.connect() as other, other.lock("/a"):
+        with pytest.raises(TimeoutError) as by_timeout:
+            async with asyncio.timeout(0.2), zk.lock("/a"):
+                pass
+        with pytest.raises(TimeoutError) as by_wait_for:
+            await asyncio.wait_for(enter(zk.lock("/a")), 0.2)
+        for caught in (by_timeout, by_wait_for):
+            assert "\nwaited for its turn at /a\n" in told(caught.value)
+        with pytest.raises(trio.WouldBlock, match="its turn at /a"):
+            await enter(zk.lock("/a", wait=0.2))
+
+
+def test_a_task_is_told_that_no_server_answered(dead):
+    with pytest.raises(TimeoutError) as caught:
+        asyncio.run(asyncio.wait_for(enter(client.asyncio.connect(dead)), 0.3))
+    assert "waited for a session\nno server answered: " in told(caught.value)
