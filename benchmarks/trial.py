@@ -34,7 +34,9 @@ def read_on(address: tuple[str, int], pid: int, parent: Connection) -> None:
     with Probe(address, seconds=PATIENCE_S, timeout_ms=SESSION_MS) as client:
         parent.send(None)
         with suppress(ClosedError, OSError):
-            while not parent.poll(READ_EVERY_S):
+            is_over = False
+            while not is_over:  # once at least, however short the load is
+                is_over = parent.poll(READ_EVERY_S)
                 used_s, begun = loop_seconds(pid), time.monotonic()
                 client.try_exists("/")
                 wait_s = max(wait_s, time.monotonic() - begun)
