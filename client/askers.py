@@ -52,6 +52,7 @@ class Asker(ABC):
         """`identity` changes when its earlier requests shall no longer count as its own."""
         # Weak: a task keeps its result, which may be all that keeps a block open.
         self._who = ref(who) if who is not None else lambda: None
+        self.key = id(who)
         self.identity = identity
 
     @property

@@ -118,7 +118,8 @@ async def _wait(
         _note_wait(cancelled, end)
         raise
     await _halt_at_exit(give_up)
-    if isinstance(outcome, Error) and outcome.error.args == (CLOSED,):
+    error = getattr(outcome, "error", None)
+    if isinstance(error, ClientClosed) and error.args == (CLOSED,):
         raise ClientClosed(
             f"{CLOSED}: its block has ended, as a generator's does with its event loop. For one"
             " client in several loops use client.asyncio.shared()"

@@ -7,7 +7,8 @@
    when Python has stopped all daemon threads, the library's included: by a finalizer, over a
    connection that is made beforehand.
 
-A worker of `multiprocessing` or Celery ends with `os._exit`, so it gets the first two steps only.
+A worker of `multiprocessing` or Celery ends with `os._exit`, and Python stops no thread before.
+There the third step closes only the sessions that hold nothing.
 """
 
 import atexit
@@ -103,8 +104,17 @@ class Residents:
     def end_process(self) -> None:
         """Take all three steps."""
         self.end_clients()
-        for loop in self._clients.copy():
-            _prepare_farewell(loop)
+        _farewells.extend(filter(None, map(_prepare_farewell, self._clients.copy())))
+
+    def end_worker(self, **_signal: object) -> None:
+        """End the clients of a worker, unless a thread that Python will wait for may use them."""
+        if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
+            self.end_clients()
+            for loop in self._clients.copy():
+                loop.is_ending = True
+                is_free = loop.session is not None and not loop.session.holds
+                if is_free and (farewell := _prepare_farewell(loop)) is not None:
+                    farewell.send()
 
     def _tell(self, client: tuple[SessionLoop, tuple[Any, threading.Thread]]) -> bool:
         loop, (token, thread) = client
@@ -157,20 +167,14 @@ def _hush(hook: Callable[[Any], object], raised: Any) -> None:
         hook(raised)
 
 
-def _end_worker(**_signal: object) -> None:
-    """End the clients of a worker, unless a thread that Python will wait for may use them."""
-    if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
-        PROCESS.end_clients()
-
-
 def _watch_worker() -> None:
     """Hear of the end of a process that runs no `atexit` handlers."""
     signal = getattr(sys.modules.get("celery.signals"), "worker_process_shutdown", None)
     if signal is not None:
-        signal.connect(_end_worker)
+        signal.connect(PROCESS.end_worker)
     util: Any = sys.modules.get("multiprocessing.util")
     if hasattr(util, "Finalize") and util.process.parent_process() is not None:
-        util.Finalize(None, _end_worker, exitpriority=-1000)
+        util.Finalize(None, PROCESS.end_worker, exitpriority=-1000)
 
 
 class Farewell:
@@ -185,25 +189,30 @@ class Farewell:
         self._frames = frames
         self._process = os.getpid()
 
+    def send(self) -> None:
+        """Resume the session and close it."""
+        with self._quiet:
+            for frame in self._frames:
+                self._link.sendall(frame)
+                self._link.recv(4096)
+
     def __del__(self) -> None:
-        with self._link, self._quiet:
+        with self._link:
             if self._is_finalizing() and self._getpid() == self._process:
-                for frame in self._frames:
-                    self._link.sendall(frame)
-                    self._link.recv(4096)
+                self.send()
 
 
 _farewells: list[Farewell] = []
 
 
-def _prepare_farewell(loop: SessionLoop) -> None:
+def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
     """Connect to the server that has the session. Where that fails, the session expires."""
     session, stream = loop.session, loop.stream
     if session is None or session.is_exported or not loop.settings.uses_dns:
-        return
+        return None
     plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
     if not isinstance(plain, trio.SocketStream):
-        return
+        return None
     timeout_ms = round(session.timeout * 1000)
     resume = ConnectRequest(0, 0, timeout_ms, session.id, session.password, read_only=False)
     frames = (ClientConnection().connect_frame(resume), encode_frame(_CLOSE))
@@ -213,7 +222,8 @@ def _prepare_farewell(loop: SessionLoop) -> None:
         kept = link.dup()
         if isinstance(stream, trio.SSLStream):
             kept = stream.context.wrap_socket(kept, server_hostname=stream.server_hostname)
-        _farewells.append(Farewell(kept, frames))
+        return Farewell(kept, frames)
+    return None
 
 
 atexit.register(PROCESS.end_process)

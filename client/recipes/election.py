@@ -13,7 +13,7 @@ import attrs
 import trio
 from attrs.validators import ge, gt
 
-from coord.client.errors import LockLost, ReplyLost
+from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes.layouts import ELECTIONS
 from coord.client.recipes.locks import Displaced, Held, Queue
@@ -249,7 +249,7 @@ async def run_leader(
 
     A term that the work resigns is followed by another one, too. An error of the work is raised,
     or, with `restart`, logged, and the work begins anew in another term, after a pause that grows
-    from error to error. When `restart` has no pause left, the error is raised.
+    from error to error. When `restart` has no pause left, or the client is closed, it is raised.
     """
     pauses = None if restart is None else restart.pauses()
     while True:
@@ -263,7 +263,7 @@ async def run_leader(
                 _log.warning("leadership lost: %s", error)
                 continue
             pause = None if pauses is None else next(pauses, None)
-            if pause is None:
+            if pause is None or (term is None and isinstance(error, ClientClosed)):
                 raise
             _log.warning("leader failed, again in %.1f s: %r", pause, error)
             await trio.sleep(pause)

@@ -28,6 +28,8 @@ class _Line:
     """Lets one through, and the others in the order they came."""
     turns: "list[Turn]" = attrs.field(factory=list)
     """All who stand in line or have their turn."""
+    by_asker: "dict[int, list[Turn]]" = attrs.field(factory=dict)
+    """The same by `Asker.key`: thousands of tasks may stand in line."""
     watching: trio.CancelScope | None = None
     """That of `watch`, once somebody has had to wait."""
 
@@ -83,6 +85,9 @@ class Turn:
         if self.is_alone and self.is_through:
             line.gate.release()
         line.turns.remove(self)
+        line.by_asker[self.asker.key].remove(self)
+        if not line.by_asker[self.asker.key]:
+            del line.by_asker[self.asker.key]
         if not line.turns:
             del self._lines[self._path]
             if line.watching is not None:
@@ -105,13 +110,14 @@ class Lines:
         line = self._lines.get(path)
         if line is None:
             line = self._lines[path] = _Line()
-        if wait and any(asker.stops(each.asker) for each in line.turns):
+        if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
             raise RuntimeError(f"this task holds {path} and would wait for itself")
         if wait and line.turns and line.watching is None:
             line.watching = trio.CancelScope()
             trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
         turn = Turn(self._lines, path, asker, alone, line.turns[-1].number + 1 if line.turns else 0)
         line.turns.append(turn)
+        line.by_asker.setdefault(asker.key, []).append(turn)
         try:
             if alone and wait:
                 await line.gate.acquire()

@@ -194,3 +194,11 @@ async def test_an_error_of_the_work_is_followed_by_another_term_after_a_pause(zk
     assert len(pauses) == 3
     assert 0.5 <= pauses[0] <= 1.1
     assert all(1 <= each <= 2.1 for each in pauses[1:])
+
+
+async def test_a_candidate_whose_client_is_closed_does_not_try_again(fake, caplog):
+    async with fake.connect() as zk:
+        pass
+    with trio.fail_after(60), pytest.raises(client.ClientClosed):
+        await zk.run_leader("/service", print, restart=client.Backoff())
+    assert caplog.messages == []

@@ -68,13 +68,13 @@ else:
 STUBBORN = """
 @atexit.register
 def after_the_library():
-    with client.blocking.connect(HOSTS) as other:
+    with client.blocking.connect(client.ClientConfig.from_env()) as other:
         print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(20))
 
 from coord import client
 
 def hold():
-    with client.blocking.connect(HOSTS) as zk, zk.lock(PATH) as held:
+    with client.blocking.connect(client.ClientConfig.from_env()) as zk, zk.lock(PATH) as held:
         has_begun.set()
         while True:
             time.sleep(0.01)
@@ -83,6 +83,28 @@ def hold():
 
 ran = threading.Event()
 start(hold)
+"""
+WORKER = """
+import multiprocessing
+from coord import client
+
+def hold():
+    with client.blocking.connect(HOSTS) as zk, zk.lock(PATH):
+        has_begun.set()
+        time.sleep(60)
+
+def wait():
+    with client.blocking.connect(HOSTS) as zk:
+        zk.create(f"{PATH}-waits", ephemeral=True)
+        has_begun.set()
+        time.sleep(60)
+
+for work in (wait, hold):
+    (child := multiprocessing.get_context("fork").Process(target=start, args=(work,))).start()
+    child.join()
+with client.blocking.connect(HOSTS) as zk:
+    zk.sync()
+    print(len(zk.describe_lock(PATH).holders), zk.exists(f"{PATH}-waits"))
 """
 
 
@@ -104,3 +126,7 @@ def test_a_body_that_goes_on_keeps_its_lock_for_as_long_as_it_can_run_and_no_lon
     said = run_python("-c", BEGINNING + STUBBORN, "/stubborn", COORD_HOSTS=coord.hosts)
     assert said == "1 holds, its thread runs: True\n"
     assert is_free(coord.hosts, "/stubborn")
+
+
+def test_a_worker_closes_only_the_sessions_in_which_no_body_goes_on(coord):
+    assert run_python("-c", BEGINNING + WORKER, "/pool", COORD_HOSTS=coord.hosts) == "1 None\n"

@@ -49,7 +49,8 @@ next(generated := generate())  # Python ends it when no other thread is left
 
 
 def test_each_process_has_a_session_of_its_own_and_leaves_nothing(coord):
-    assert run_python("-c", PROGRAM, COORD_HOSTS=coord.hosts) == "3 served {0} ()\n"
+    quiet = "-Wignore:This process:DeprecationWarning"  # Python's own, of a fork with threads
+    assert run_python(quiet, "-c", PROGRAM, COORD_HOSTS=coord.hosts) == "3 served {0} ()\n"
 
 
 def test_a_process_ends_in_silence_and_leaves_nothing_held(coord):

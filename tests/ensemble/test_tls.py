@@ -16,9 +16,10 @@ from coord.cli.joining import joined
 from coord.cli.restore import refuse_beside
 from coord.config import Address, load
 from tests.certificates import LONG_AGO, Authority
-from tests.ensemble.commands import coord_here
+from tests.ensemble.commands import coord_here, run_python
 from tests.ensemble.processes import wait_for
 from tests.ensemble.servers import CLIENTS_AT, PEER_HOST, CoordEnsemble, kazoo
+from tests.ensemble.test_endings import BEGINNING, STUBBORN, is_free
 
 ATTEMPTS = 2
 
@@ -99,6 +100,13 @@ def test_status_speaks_tls_as_the_client_is_told(secure, alice, monkeypatch):
     nobody = client.connect(hosts, tls=client.Tls(secure.authority.path), connect_timeout=5)
     with pytest.raises(client.Away, match="certificate required"):
         trio.run(nobody.__aenter__)
+
+
+def test_a_process_frees_its_locks_at_exit_over_tls_too(secure, alice):
+    files = {"CA": secure.authority.path, "CERTIFICATE": alice[0], "KEY": alice[1]}
+    tls = {f"COORD_TLS_{key}": str(file) for key, file in files.items()}
+    run_python("-c", BEGINNING + STUBBORN, "/tls", COORD_HOSTS=secure.tls_hosts(1, 2, 3), **tls)
+    assert is_free(secure.hosts, "/tls")
 
 
 def test_who_joins_may_ask_at_either_entrance(secure):
