@@ -19,7 +19,7 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
 from tests.pure import run_sources
-from tests.systems.stubs import LIKE, SYSTEMS, environment_like
+from tests.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
 
 EXAMPLES = 10
 if not os.environ.get("COORD_TEST_COMPILED"):
@@ -65,6 +65,11 @@ def pretend() -> None:
 
 use_memory()
 pretend()
+if is_like_windows():  # these import a server's code
+    collect_ignore = [
+        "client/flavours/test_beside_release.py",
+        "client/flavours/test_connection_strings.py",
+    ]
 os.environ["COORD_SCRATCH_DATA"] = "1"  # no replica warns of that
 # Where the environment forbids bytecode, hundreds of processes would compile the same sources.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -40,8 +40,7 @@ class Hangups:
         self._logs = {each: name for each in _STREAMS if (name := _file_name(each))}
         self._is_bound = self._before != signal.SIG_IGN and _has_terminal()
         self._session = _session_leader() if self._is_bound else None
-        if self._session is None:  # the time of the terminal's end will not be known
-            self._is_bound &= os.isatty(2)
+        """None, though it is bound: the system does not tell of the end, so the thread looks."""
         self._came_s = -math.inf
         """When the last signal came."""
         self._left_s = math.inf
@@ -87,12 +86,16 @@ class Hangups:
     def _wait(self) -> None:
         """Open the logs after each signal, and note when the shell ends."""
         watched = [each for each in (self._woken, self._session) if each is not None]
+        look_s = SAME_MOMENT_S / 2 if self._is_bound and self._session is None else None
         while True:
-            if self._session in select.select(watched, [], [])[0]:
-                watched = [self._woken]
+            ready = select.select(watched, [], [], look_s)[0]
+            if self._session in ready or (look_s and not _has_terminal()):
+                watched, look_s = [self._woken], None
                 self._left_s = time.monotonic()
                 if self._left_s < self._came_s + SAME_MOMENT_S:
                     os.kill(os.getpid(), unix.SIGHUP)  # that one was the shell's last word
+            elif not ready:
+                continue
             elif os.read(self._woken, 4096):
                 self._pass_on()
                 self._open_logs()

@@ -98,11 +98,28 @@ def _configurations() -> tuple[list[Config], list[str]]:
 
 def _files_of_processes() -> Iterator[Path]:
     """Yield the file of each `coord serve` that shares this process's network."""
+    if not os.path.exists("/proc/self/ns/net"):
+        yield from _files_by_ps()
+        return
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or belongs to another user
-            words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
-            if "serve" not in words or Path(words[words.index("serve") - 1]).name != "coord":
-                continue
-            if (process / "ns/net").samefile("/proc/self/ns/net"):
-                paths = (process / "cwd" / word for word in words[words.index("serve") + 1 :])
-                yield from filter(Path.is_file, paths)
+            words = _behind_serve(os.fsdecode((process / "cmdline").read_bytes()).split("\0"))
+            if words and (process / "ns/net").samefile("/proc/self/ns/net"):
+                yield from filter(Path.is_file, (process / "cwd" / word for word in words))
+
+
+def _files_by_ps() -> Iterator[Path]:
+    """The same without /proc. `ps` tells no process's folder: a relative name counts from ours."""
+    import subprocess  # only here: Linux need not wait for it
+
+    with suppress(OSError, subprocess.SubprocessError):  # Windows has none, and no replicas
+        told = subprocess.run(["ps", "-Aww", "-o", "args="], capture_output=True, timeout=5).stdout
+        for line in os.fsdecode(told).splitlines():
+            yield from map(Path, filter(os.path.isfile, _behind_serve(line.split())))
+
+
+def _behind_serve(words: list[str]) -> list[str]:
+    """Return the arguments of a command line if it is that of `coord serve`."""
+    if "serve" not in words or Path(words[words.index("serve") - 1]).name != "coord":
+        return []
+    return words[words.index("serve") + 1 :]

@@ -20,6 +20,8 @@ BROKEN: Final = 0x08 | 0x10
 """The bits are epoll's. Elsewhere a broken socket is ready for whatever it is watched for."""
 TURN_S: Final = 0.005
 """How long a wait may keep Trio's thread when nothing tells that Trio has work."""
+_ALL: Final = 1 << 30
+"""A look that serves nobody must not cost any descriptor its turn."""
 
 
 class Readiness(Protocol):
@@ -61,6 +63,8 @@ class SelectorReadiness:
 
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self._selector = selector
+        self._last = -1
+        """The descriptor after which the last poll that found too many has stopped."""
 
     def fileno(self) -> int:
         """Return the kqueue's descriptor; poll and select have none."""
@@ -86,14 +90,18 @@ class SelectorReadiness:
         if descriptor in self._selector.get_map():
             self._selector.unregister(descriptor)
 
-    def poll(self, seconds: float, _most: int) -> list[tuple[int, int]]:
-        """Return all that is ready: poll and select would never get to the later descriptors."""
+    def poll(self, seconds: float, most: int) -> list[tuple[int, int]]:
+        """Return what is ready. Too many take turns: a round's memory grows with their number."""
         ready: dict[int, int] = {}
         for key, found in self._selector.select(seconds):  # kqueue tells each direction apart
             events = READ if found & selectors.EVENT_READ else 0
             events |= WRITE if found & selectors.EVENT_WRITE else 0
             ready[key.fd] = ready.get(key.fd, 0) | events
-        return list(ready.items())
+        if len(ready) <= most:
+            return list(ready.items())
+        taken = sorted(ready, key=lambda descriptor: (descriptor <= self._last, descriptor))[:most]
+        self._last = taken[-1]
+        return [(descriptor, ready[descriptor]) for descriptor in taken]
 
     def close(self) -> None:
         """Give back what the kernel keeps."""
@@ -115,10 +123,10 @@ def _wait_in_trios_stead(readiness: Readiness) -> bool:
     free_s = seconds_free()
     trios = descriptor_of_trio()
     if trios is None:
-        return bool(readiness.poll(min(free_s, TURN_S), 1))
+        return bool(readiness.poll(min(free_s, TURN_S), _ALL))
     readiness.register(trios, READ)
     try:
-        return any(each != trios for each, _events in readiness.poll(min(free_s, 60.0), 2))
+        return any(each != trios for each, _events in readiness.poll(min(free_s, 60.0), _ALL))
     finally:
         readiness.unregister(trios)
 

@@ -287,7 +287,7 @@ class CoordEnsemble(ProcessEnsemble):
 
     def environment(self) -> dict[str, str]:
         """The replica runs in its own folder and must still find the package."""
-        return {"PYTHONPATH": python_path()}
+        return {"PYTHONPATH": python_path(is_replica=True)}
 
     def peer(self, replica: int) -> str:
         """Where the others reach a replica."""

@@ -16,7 +16,8 @@ import attrs
 import pytest
 import trio
 
-from coord.cli.shell.nodes import descendants
+from coord.cli.shell.bar import ProgressBar
+from coord.cli.shell.walks import all_paths
 from coord.client import blocking, connect
 from tests.ensemble.commands import run as run_command
 from tests.ensemble.servers import JVM_QUICK
@@ -214,7 +215,7 @@ async def tree(hosts: str, base: str) -> dict[str, tuple[Any, ...]]:
     found = {}
     async with connect(hosts, auth=[("digest", "ann:secret")]) as zk:
         for root in (base, f"/zookeeper/quota{base}"):
-            async for path in descendants(zk, root):
+            for path in await all_paths(zk, root, ProgressBar(is_wanted=False)):
                 data, stat = await zk.get(path)
                 acl, _ = await zk.get_acls(path)
                 owner = min(0, stat.ephemeral_owner)

@@ -97,8 +97,8 @@ class Kevent:
 class Kqueue:
     """Tells each direction of a descriptor apart, and an end as readiness, as the real one does."""
 
-    def __init__(self):
-        self._epoll = select.epoll()
+    def __init__(self, epoll=select.epoll):
+        self._epoll = epoll()
         self._bits = {KQ_FILTER_READ: select.EPOLLIN, KQ_FILTER_WRITE: select.EPOLLOUT}
         self._wanted = {}
         self.fileno, self.close = self._epoll.fileno, self._epoll.close

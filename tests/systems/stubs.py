@@ -65,6 +65,13 @@ def environment_like(system: str, folder: Path) -> dict[str, str]:
     return {"PYTHONPATH": f"{ROOT}{os.pathsep}{folder}", LIKE: str(folder)}
 
 
-def python_path(first: Path = ROOT) -> str:
-    """For a process that is to find coord in this folder, and to follow `--like`."""
-    return os.pathsep.join([str(first), *filter(None, [os.environ.get(LIKE)])])
+def is_like_windows() -> bool:
+    told = Path(os.environ[LIKE], "lacking.json").read_text() if LIKE in os.environ else "{}"
+    return json.loads(told).get("system") == "win32"
+
+
+def python_path(*, is_replica: bool = False) -> str:
+    """For a process that is to find this coord, and to follow `--like`; Windows has no replicas."""
+    if LIKE not in os.environ or (is_replica and is_like_windows()):
+        return str(ROOT)
+    return f"{ROOT}{os.pathsep}{os.environ[LIKE]}"

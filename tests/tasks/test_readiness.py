@@ -4,7 +4,7 @@ import os
 import select
 import selectors
 import socket
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 import trio
@@ -40,6 +40,15 @@ def test_a_socket_is_ready_for_what_it_is_watched_for(watcher, pair):
         assert watcher.poll(0, 9) == ([(ours, events)] if events else [])
     watcher.unregister(ours)
     assert watcher.poll(0, 9) == []
+
+
+def test_more_than_a_round_may_serve_take_turns(watcher):
+    with ExitStack() as stack:
+        ends = [stack.enter_context(end) for _ in range(3) for end in socket.socketpair()]
+        for end in ends:
+            watcher.register(end.fileno(), WRITE)
+        served = [descriptor for _ in range(3) for descriptor, _events in watcher.poll(0, 2)]
+        assert sorted(served) == sorted(end.fileno() for end in ends)
 
 
 @pytest.mark.parametrize("knows_trio", [True, False])
