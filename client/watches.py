@@ -27,9 +27,8 @@ class Iteration(Generic[Item]):
 
     _is_closed = True
 
-    def __init__(self, calls: Calls | None = None, path: str = "") -> None:
-        if calls is not None:
-            self._calls = calls
+    def __init__(self, calls: Calls, path: str) -> None:
+        self._calls = calls
         self._path = path
         self._is_closed = False
         self._returned: list[Item] = []
@@ -46,8 +45,6 @@ class Iteration(Generic[Item]):
         with trio.CancelScope() as waiting:
             self._waiting.add(waiting)
             try:
-                if not self._path:
-                    return await self._next()
                 with self._calls.waiting_for("news of", self._path):
                     return await self._next()
             finally:

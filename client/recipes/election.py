@@ -197,7 +197,7 @@ class Observation(Iteration[Leader | None]):
         self._waiter: Waiter = self._watches.wait_for(queue.parent, WatcherType.CHILDREN)
         self._last: Leader | None = None
         self._has_last = False
-        super().__init__()
+        super().__init__(queue.calls, queue.parent)
 
     async def _next(self) -> Leader | None:
         while True:

@@ -151,6 +151,7 @@ WAITS = {
     "the opening of the barrier /held": lambda zk: zk.barrier("/held").wait(),
     "the others to enter the barrier /a": lambda zk: enter(zk.double_barrier("/a", 2)),
     "news of /a": lambda zk: second(zk.watch("/a")),
+    "news of /held": lambda zk: second(zk.observe("/held")),
     "an instance of /a": find,
 }
 
