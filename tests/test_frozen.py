@@ -61,8 +61,15 @@ def unpickled(made):
 
 
 def helped(made):
-    """Less `__replace__` of Python 3.13: attrs names it after the class that it has made last."""
-    return re.sub(r"= evolve.*\n.*", "", pydoc.render_doc(made.Labelled))
+    """Less `__replace__` of Python 3.13: attrs names it after the class that it has made last.
+    And less `__annotations__`, which Python 3.14 keeps elsewhere."""
+    text = pydoc.plain(pydoc.render_doc(made.Labelled))
+    return re.sub(r" \|  (__replace__|__annotations__).*\n.*\n", "", text)
+
+
+def listed(cls):
+    """Less where annotations are kept: from Python 3.14 on, that depends on who has read them."""
+    return [name for name in dir(cls) if not name.startswith("__annotat")]
 
 
 USES = {
@@ -76,7 +83,7 @@ USES = {
     "slots": lambda made: setattr(made.Tally(), "other", 1),
     "keywords": lambda made: made.Labelled(1, 2, "a"),
     "help": helped,
-    "dir": lambda made: [dir(made.Labelled), dir(made.Tally)],
+    "dir": lambda made: [listed(made.Labelled), listed(made.Tally)],
     "signature": lambda made: str(inspect.signature(made.Labelled)),
     "fields": lambda made: [(each.name, each.inherited) for each in attrs.fields(made.Labelled)],
     "subclass": lambda made: repr(

@@ -26,6 +26,7 @@ def test_a_library_is_known_outside_site_packages_also_beside_the_program(tmp_pa
 
 
 @pytest.mark.parametrize("ours", [standstill._CLIENT, standstill._LOOPS[0]])
-def test_a_program_is_no_library_because_its_name_begins_alike(ours):
+def test_a_program_is_no_library_because_its_name_begins_alike(ours, monkeypatch):
+    monkeypatch.setattr(standstill, "_is_installed", lambda file: file.endswith("yaml.py"))
     program = f"{ours.removesuffix(os.sep)}_app/orders.py"
     assert named(program, "/lib/site-packages/yaml.py").startswith(f"{program}, line 1")

@@ -156,7 +156,8 @@ async def test_a_certificate_is_waited_for_by_who_starts_before_its_time(tmp_pat
     files = authority.files("replica")
     authority.sign("replica", not_before=LATER)
     await tls.await_certificate(files, lambda line: lines.append(line) or authority.sign("replica"))
-    assert ["not yet valid; waiting" in line for line in lines] == [True]
+    # Newer versions of OpenSSL say more between the two.
+    assert ["not yet valid" in line and "; waiting" in line for line in lines] == [True]
     contexts(files)
 
 

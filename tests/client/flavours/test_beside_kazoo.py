@@ -97,6 +97,7 @@ def test_a_semaphore_lets_nobody_in_beside_the_others(zk, kazoo, layout):
             assert not is_taken(zk.semaphore("/s", layout=layout, wait=False))
 
 
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
 def test_one_of_both_has_a_lease(zk, kazoo):
     a_minute, no_time = timedelta(seconds=60), timedelta(seconds=-60)
     with zk.lease("/l", 60):
