@@ -32,6 +32,8 @@ TOOLS = ["auditwheel>=6.4", "build", "patchelf", "ziglang>=0.14"]
 # As Python compiles its extensions. mypyc makes warnings errors, and Clang has others than GCC.
 CFLAGS = "-DNDEBUG -fwrapv -fPIC -w"
 PEER_OFFSET = 707  # of coord dev
+EMULATED_BYTES = 16 << 30
+"""QEMU cannot map a file larger than memory. A replica fits its maps to this limit of addresses."""
 TRIAL_S = 600
 TRIAL = """
 import os
@@ -99,6 +101,12 @@ def check_compiled(wheel: Path, printed: str) -> None:
             raise ReleaseError(f"{printed}\n{wheel.name} is not compiled: {why}")
 
 
+def check_glibc(wheel: Path) -> None:
+    """Refuse a wheel whose tags leave out a glibc that is promised."""
+    if all(int(minor) > GLIBC_MINOR for minor in re.findall(r"manylinux_2_(\d+)_", wheel.name)):
+        raise ReleaseError(f"{wheel.name} does not run with glibc 2.{GLIBC_MINOR}")
+
+
 def free_port() -> int:
     """Return a port on loopback at which `coord dev` can start one replica."""
     while True:
@@ -157,7 +165,7 @@ class Release:
         return wheel, re.sub(r"(?m)^ *(adding|copying|creating) .*\n", "", printed)
 
     def compile(self, target: Target) -> Path:
-        """Return the compiled wheel. auditwheel gives it its tag, or refuses a newer glibc."""
+        """Return the compiled wheel. auditwheel tags it with the oldest glibc that will do."""
         folder, processor = self.folder(), target.processor
         zig = (self.tools / "python", "-m", "ziglang", "cc")
         compiler = script(folder / "cc", *zig, "-target", f"{processor}-linux-gnu.2.{GLIBC_MINOR}")
@@ -172,10 +180,10 @@ class Release:
             SETUPTOOLS_EXT_SUFFIX=f".{abi}-{processor}-linux-gnu.so",
         )
         check_compiled(wheel, printed)
-        options = ("--plat", f"manylinux_2_{GLIBC_MINOR}_{processor}", "--only-plat", "-w", folder)
         path = f"{self.tools}{os.pathsep}{os.environ['PATH']}"  # for patchelf
-        run(self.tools / "auditwheel", "repair", *options, wheel, PATH=path)
+        run(self.tools / "auditwheel", "repair", "--wheel-dir", folder, wheel, PATH=path)
         (tagged,) = folder.glob("*.whl")
+        check_glibc(tagged)
         return tagged
 
     def try_wheel(self, wheel: Path, target: Target, expected: str) -> str:
@@ -196,7 +204,8 @@ class Release:
         # Python takes the script for sys.executable, so replicas are emulated, too.
         python = prefix / "bin" / "emulated"
         sysroot = prefix / f"{target.processor}-conda-linux-gnu" / "sysroot"
-        script(python, qemu, "-L", sysroot, "-0", python, prefix / "bin" / "python")
+        limit = ("prlimit", f"--as={EMULATED_BYTES}")
+        script(python, *limit, qemu, "-L", sysroot, "-0", python, prefix / "bin" / "python")
         return f"{try_installed(python, expected)}, emulated"
 
 

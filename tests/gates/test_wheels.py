@@ -27,6 +27,13 @@ def test_a_wheel_that_was_not_compiled_is_refused_with_the_reason(tmp_path):
         wheels.check_compiled(failed, "cc: out of memory")
 
 
+@pytest.mark.parametrize("tag", ["manylinux_2_28_aarch64", "linux_aarch64"])
+def test_a_wheel_that_needs_a_newer_glibc_is_refused(tag):
+    wheels.check_glibc(Path(f"coord-0-cp313-cp313-manylinux_2_17_aarch64.{tag}.whl"))
+    with pytest.raises(wheels.ReleaseError, match=r"does not run with glibc 2\.17"):
+        wheels.check_glibc(Path(f"coord-0-cp313-cp313-{tag}.whl"))
+
+
 def test_a_step_that_fails_tells_its_command_and_output():
     with pytest.raises(wheels.ReleaseError, match=r" -c .* failed:\nno space"):
         wheels.run(sys.executable, "-c", "raise SystemExit('no space')")
