@@ -45,7 +45,10 @@ def hide_names(module: ModuleType, names: list[str]) -> None:
                 raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
             return vars(module)[name]
 
-        return property(get, lambda _module, value: vars(module).update({name: value}))
+        def put(_module, value):
+            vars(module)[name] = value
+
+        return property(get, put, lambda _module: vars(module).pop(name))
 
     module.__class__ = type("module", (ModuleType,), {name: hidden(name) for name in names})
 
@@ -131,8 +134,8 @@ def offer_what_macos_has() -> None:
     vars(fcntl).update(fcntl=control, F_GETPATH=F_GETPATH, F_FULLFSYNC=F_FULLFSYNC)
     vars(select).update({name: value for name, value in globals().items() if name[:3] == "KQ_"})
     vars(select).update(kqueue=Kqueue, kevent=Kevent)
-    if "selectors" in sys.modules:
-        importlib.reload(sys.modules["selectors"])
+    selectors = importlib.reload(importlib.import_module("selectors"))  # it finds the kqueue
+    selectors.DefaultSelector = selectors.EpollSelector  # for asyncio
 
 
 def hide(folder: Path) -> None:
