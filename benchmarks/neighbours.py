@@ -136,8 +136,8 @@ def main(arguments: Sequence[str]) -> int:
     given = options(__doc__, arguments, rows=list(ROWS), scale=1.0, servers=list(KINDS))
     if "zookeeper" in given.servers and (missing := zookeeper_missing()):
         sys.exit(f"{missing}; --servers coord runs without it")
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)  # type: ignore[attr-defined,unused-ignore]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # type: ignore[attr-defined,unused-ignore]
     print(" " * 12 + "".join(f"{heading:>12}" for heading, _ in COLUMNS.values()))
     reached = []
     with ExitStack() as stack:

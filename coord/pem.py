@@ -68,7 +68,7 @@ def _for_openssl(path: Path, stack: ExitStack) -> Path:
     reader, writer = os.pipe()
     stack.callback(os.close, reader)
     with open(writer, "wb", buffering=0) as pipe:
-        if (named := Path(f"/dev/fd/{reader}")).exists():
+        if hasattr(os, "set_blocking") and (named := Path(f"/dev/fd/{reader}")).exists():
             os.set_blocking(writer, False)
             if pipe.write(text) == len(text):
                 return named

@@ -9,6 +9,7 @@ from coord import credentials
 from coord.client import Tls
 from tests.certificates import Authority
 from tests.client.waiting import is_waited_for
+from tests.systems.stubs import is_like_windows
 
 NAMES = ("one", "two", "three")
 """Of the fake servers."""
@@ -101,7 +102,8 @@ async def test_files_work_as_windows_writes_them_and_no_key_is_copied_to_disk(
     files = authority.files("servers", *NAMES)
     for path in {*files.paths, tls.certificate, tls.key}:
         path.write_bytes(ENCODINGS[encoding](path.read_text()))
-    monkeypatch.setattr(tempfile, "tempdir", "/no/such/folder")
+    if not is_like_windows():  # there a pipe has no path
+        monkeypatch.setattr(tempfile, "tempdir", "/no/such/folder")
     async with fake.connect(open_stream=served(fake, files), tls=tls) as zk:
         assert await zk.exists("/") is not None
 

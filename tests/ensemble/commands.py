@@ -13,7 +13,7 @@ import pytest
 
 from coord.cli.main import main
 from tests.ensemble.processes import PATIENCE_S, PORTS, is_reserved
-from tests.systems.stubs import python_path
+from tests.systems.stubs import is_like_windows, python_path
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND_S = 1200
@@ -28,6 +28,8 @@ COORD = (
     "dev.SERVES_WITHIN_S = dev.ENDS_WITHIN_S = 600.0\n"  # a machine that stands still is no fault
     "main.main(prog_name='coord')",
 )
+if is_like_windows():  # `dev` does not import there
+    COORD = (sys.executable, "-m", "coord")
 
 
 def run(
