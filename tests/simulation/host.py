@@ -29,6 +29,8 @@ class Host:
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._is_due = False
         self._busy_until = 0
+        self._alarm: tuple[Life, int] | None = None
+        """Who sleeps, and until when by its clock."""
 
     def _new_disk(self) -> ReplicaDisk:
         # The first start of a disk bears a time: that of a disk which replaces it is greater.
@@ -125,9 +127,21 @@ class Host:
         self.world.timeline.at(at - self.world.timeline.now, self._round, self.life)
 
     def _keep_ticking(self, life: Life) -> None:
-        if self.life is life:
+        has_alarm = self._alarm is not None and self._alarm[0] is life
+        if self.life is life and not has_alarm:
             self.wake_after(0)
             self.world.timeline.at(life.replica.tick_every_ms * MS, self._keep_ticking, life)
+
+    def _set_alarm(self, life: Life) -> None:
+        due_ms = max(life.replica.due_ms, life.replica.now_ms + 1)
+        if self._alarm != (life, due_ms):
+            self._alarm = life, due_ms
+            delay_us = self.clock.true_us(due_ms) + 1 - self.world.timeline.now
+            self.world.timeline.at(max(0, delay_us), self._ring, self._alarm)
+
+    def _ring(self, alarm: tuple[Life, int]) -> None:
+        if alarm is self._alarm and alarm[0] is self.life:
+            self.wake_after(0)
 
     def _round(self, life: Life | None) -> None:
         self._is_due = False
@@ -141,6 +155,8 @@ class Host:
         inbox, self._inbox = self._inbox, []
         try:
             life.round(inbox)
+            if self.world.plan.sleeps:
+                self._set_alarm(life)
         except Crash:
             self._crash_in_effects(life)
         except RemovedError:

@@ -72,7 +72,14 @@ class Life:
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
         self.clients, self.node = self.replica.clients, self.replica.node
+        if plan.has_feeds:
+            self._slice_events()
         world.invariants.opened(image.point, self.replica.machine.digest)
+
+    def _slice_events(self) -> None:
+        self.clients.watches.few_watchers = 0
+        fan_out = self.clients.back_pressure.fan_out
+        fan_out.slice_events, fan_out.gathered_bytes_max = 1, 4000
 
     def _whereabouts(self) -> MemberAddresses:
         port = self.host.port

@@ -149,6 +149,10 @@ class Plan:
     budget: Budget = BUDGET
     busy_ms: int = 10
     """No time passes in a round: with 0 each applies one entry."""
+    sleeps: bool = False
+    """A host sleeps until its replica is due, as the real loop does; else it wakes every tick."""
+    has_feeds: bool = False
+    """Every watcher counts as a crowd: events go out in slices, and entries wait for them."""
 
     @property
     def is_fast(self) -> bool:
@@ -230,4 +234,6 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
         writes_at_once=writing.choice((1, 1, 4)),
         budget=slicing.choice((TINY, TINY, BUDGET)),
         busy_ms=slicing.choice((0, 10)),
+        sleeps=slicing.choice((True, True, False)),
+        has_feeds=slicing.choice((True, False)),
     )

@@ -61,7 +61,7 @@ class Run:
         self._demand("take back a client whose session was about to end", self._all_idle)
         self._demand("expire the sessions of the dead", self._only_living_sessions)
         self._demand("take back who lost a disk, and let go who was removed", self._is_settled)
-        self._demand("bring everybody level", lambda: self._all_started() and world.is_level())
+        self._demand("bring everybody level", self._all_applied)
         for host in world.hosts.values():
             self._check_tree(host.id)
             world.invariants.ended(host.life)
@@ -75,6 +75,12 @@ class Run:
         for host in self.world.hosts.values():
             host.start()
         return all(host.life is not None for host in self.world.hosts.values())
+
+    def _all_applied(self) -> bool:
+        """That includes what a deposed leader has yet to send again, such as a late expiry."""
+        lives = (host.life for host in self.world.hosts.values())
+        is_level = self._all_started() and self.world.is_level()
+        return is_level and not any(life.clients.origin.pending for life in lives)
 
     def _all_idle(self) -> bool:
         return all(client.is_dead or client.is_idle for client in self.world.clients)

@@ -15,7 +15,7 @@ from coord.quorums import parse
 from coord.replica.origin import OvertakenError
 from tests.simulation.bank import changes, disks, quorums, replicas
 from tests.simulation.invariants import Violation
-from tests.simulation.plan import Plan, draw_plan
+from tests.simulation.plan import SMALL, Plan, draw_plan
 from tests.simulation.run import Run
 
 Bug = Callable[[pytest.MonkeyPatch], None]
@@ -31,11 +31,25 @@ def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
 BANK = tuple(bug for module in (quorums, changes, disks, replicas) for bug in _bugs_of(module))
 
 
-def _majority_misses_an_election(plan: Plan) -> bool:
+def _one_who_is_cut_off_elects_itself(plan: Plan) -> bool:
+    """A majority may go on answering the leader meanwhile."""
     voters = range(1, plan.voters + 1)
-    system = parse(plan.quorums, voters)
-    majorities = combinations(voters, plan.voters // 2 + 1)
-    return any(not system.meets_every_election_quorum(set(each)) for each in majorities)
+    elects = parse(plan.quorums, voters).is_election_quorum
+    return bool(plan.faults.cut) and len(voters) > 2 and any(elects({each}) for each in voters)
+
+
+def _changes_often(plan: Plan) -> bool:
+    """Clients that think long keep such a run short."""
+    return plan.faults.change == 150 and plan.think_us >= 40_000
+
+
+def _leaders_fall_in_changes(plan: Plan) -> bool:
+    return _changes_often(plan) and bool(plan.faults.cut and plan.faults.mutiny)
+
+
+def _followers_need_snapshots(plan: Plan) -> bool:
+    is_trimmed_soon = plan.flush_every == 3 and not plan.log_kept and plan.limits is SMALL
+    return is_trimmed_soon and plan.voters > 2 and bool(plan.faults.cut or plan.faults.unlink)
 
 
 def _election_quorums_may_miss_each_other(plan: Plan) -> bool:
@@ -46,16 +60,28 @@ def _election_quorums_may_miss_each_other(plan: Plan) -> bool:
     return any(elect(each) and elect(voters - each) for each in sets)
 
 
+def _a_successor_is_elected_at_once(plan: Plan) -> bool:
+    """A client can resume its session then, while the old leader's expiry is held up."""
+    is_plain = plan.voters == 3 and plan.quorums == "majority" and not plan.faults.change
+    return is_plain and plan.election_ms == 200 and not plan.has_local_sessions
+
+
 NEEDS: dict[Bug, Callable[[Plan], bool]] = {
-    quorums.reads_confirmed_by_a_majority: _majority_misses_an_election,
+    quorums.reads_confirmed_by_a_majority: _one_who_is_cut_off_elects_itself,
     quorums.epochs_that_nobody_owns: _election_quorums_may_miss_each_other,
     quorums.a_wiped_replica_votes: lambda plan: bool(plan.faults.wipe),
     disks.damaged_entries_taken_for_missing: lambda plan: bool(plan.faults.rot),
     **dict.fromkeys(_bugs_of(changes), lambda plan: bool(plan.faults.change)),
+    changes.reads_confirmed_by_the_new_quorums: _leaders_fall_in_changes,
+    changes.a_candidate_judges_by_its_own_log: _leaders_fall_in_changes,
+    changes.changes_that_overlap: _changes_often,
+    changes.who_joins_takes_itself_for_removed: _changes_often,
+    replicas.an_expiry_ends_whatever_attachment_there_is: _a_successor_is_elected_at_once,
+    replicas.a_snapshot_installed_under_live_watches: _followers_need_snapshots,
     replicas.a_leader_takes_its_own_pause_for_silence: lambda plan: bool(plan.faults.pause),
     replicas.a_hello_counts_that_was_overtaken: lambda plan: bool(plan.faults.second_link),
 }
-"""What a seed must bring along for a bug to show at all; other seeds are passed over."""
+"""What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
 
 
 FOUND = (Violation, BrokenInvariant, OvertakenError, AssertionError)
@@ -71,13 +97,19 @@ class Catch:
     """CPU time that it took."""
 
 
+def _plan_of(seed: int) -> Plan:
+    """Work is not sliced, and hosts wake every tick: no bug here needs more."""
+    plan = draw_plan(seed, may_be_fast=False)
+    return attrs.evolve(plan, budget=BUDGET, busy_ms=10, sleeps=False, has_feeds=False)
+
+
 def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
     """Run seeds with a bug until something is broken; None when nothing is, or time is up."""
     begun = time.process_time()
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)
         for seed in seeds:
-            plan = attrs.evolve(draw_plan(seed, may_be_fast=False), budget=BUDGET, busy_ms=10)
+            plan = _plan_of(seed)
             if bug in NEEDS and not NEEDS[bug](plan):
                 continue
             try:

@@ -18,7 +18,7 @@ from coord.operations import batch
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Internal
 from coord.operations.table import APPLIES
-from coord.replica import clients as clients_module
+from coord.replica import outbox as outbox_module
 from coord.replica.clients import Clients
 from coord.replica.expiry import SessionExpiry
 from coord.replica.links import RollbackGuard
@@ -184,7 +184,7 @@ def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
 
 
 def watch_events_for_who_may_not_read(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(clients_module, "may_read", lambda acl, identities: True)
+    patch.setattr(outbox_module, "may_read", lambda acl, identities: True)
 
 
 def a_childs_acl_says_who_hears_of_its_parent(patch: pytest.MonkeyPatch) -> None:
