@@ -224,7 +224,7 @@ class Replica:
         Who has only to keep in touch sleeps longer: most replicas do little else all day.
         """
         if self.idleness.is_idle:
-            return min(self.node.deadline_ms, self._ticked_ms + self._idle_tick_ms)
+            return min(self.node.deadline_ms, self._idle_due_ms)
         soon_ms, clients = self.now_ms + self.tick_every_ms, self.clients
         is_calm = self.node.is_calm and clients.lease.holds(self.now_ms)
         waits = (
@@ -237,9 +237,9 @@ class Replica:
         return max(soon_ms, min(self.node.deadline_ms, report_ms))
 
     @property
-    def _idle_tick_ms(self) -> int:
-        """An idle replica ticks after so long without a heartbeat: that is late then."""
-        return self.idleness.interval_ms + self.tick_every_ms
+    def _idle_due_ms(self) -> int:
+        """When an idle replica ticks without a heartbeat: its lease needs the next report."""
+        return self._reported_ms + self.idleness.interval_ms + self.tick_every_ms
 
     def round(self, now_ms: int, inbox: Inbox = ()) -> tuple[Persist, ...]:
         """Handle what has come by this time of the monotonic clock, and do all that follows.
@@ -255,8 +255,8 @@ class Replica:
         for handle, arguments in inbox:
             handle(*arguments)
         awaits_heartbeat = self.idleness.is_idle and not self.idleness.had_heartbeat
-        every_ms = self._idle_tick_ms if awaits_heartbeat else self.tick_every_ms
-        if now_ms - self._ticked_ms >= every_ms:
+        tick_ms = self._idle_due_ms if awaits_heartbeat else self._ticked_ms + self.tick_every_ms
+        if now_ms >= tick_ms:
             self._ticked_ms = now_ms
             self._tick()
         elif self._is_counting:
@@ -571,7 +571,9 @@ class Replica:
 
     def _answer_asked(self) -> None:
         """Answer whose turn it is, here and at other replicas."""
-        machine = self.machine
+        machine, newest = self.machine, self.node.configuration
+        if newest is not None and self.applied.index < newest.index <= self.node.commit_index:
+            return  # the version that a change names is judged by the state, which lacks that one
         version, levels = machine.configuration_version, {}
         if machine.settings.format_level < LEAST_LEVEL:
             known = levels_of(self.node, self.links)

@@ -9,7 +9,7 @@ from coord.replica.changes import news_in
 from coord.replica.messages import Hello
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.permissions import digest_id
-from coord.wire.errors import NoAuth
+from coord.wire.errors import BadVersion, NoAuth
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
 from tests.replica.ensemble import ServedEnsemble
@@ -49,6 +49,21 @@ def test_who_reads_the_configuration_at_its_event_has_it_with_the_reply_to_recon
     assert client.connection.paused  # the caller's next read does not catch up with that one
     ensemble.run(100)
     assert not client.connection.paused
+
+
+def test_a_leader_that_is_behind_judges_a_change_by_the_newest_version(ensemble):
+    """Of two changes that name one version, the second is refused."""
+    first, second = (superuser(ensemble, number) for number in ensemble.followers)
+    leader = ensemble[ensemble.leader].replica
+    version = leader.machine.configuration_version
+    fan_out = leader.clients.back_pressure.fan_out
+    fan_out.is_behind = True
+    assert asked(ensemble, first, ReconfigRequest(FOURTH, None, None, version))[0] == 0
+    second.send(OpCode.RECONFIG, ReconfigRequest(None, "4", None, version))
+    ensemble.run(100)
+    fan_out.is_behind = False
+    ensemble.run(300)
+    assert [error for _xid, error, _body in second.replies()] == [BadVersion.code]
 
 
 def voters(ensemble):

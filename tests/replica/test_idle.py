@@ -49,12 +49,12 @@ def test_any_other_request_brings_all_heartbeats_back(request_of):
 
 
 def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
-    ensemble, _client = idle()
+    ensemble, client = idle(sleeps=True)
     replica = ensemble[ensemble.followers[0]].replica
     settings = attrs.evolve(replica.settings.node, election_ms=375)
     replica.idleness = Idleness(settings, replica.node, replica.clients, replica.links)
-    ensemble.run(2000)
-    assert 18 <= heartbeats_in(ensemble, 3000) <= 21
+    ensemble.run(1000)
+    assert 18 <= heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 21
 
 
 def test_a_replica_of_an_older_release_gets_every_heartbeat():
@@ -66,15 +66,21 @@ def test_a_replica_of_an_older_release_gets_every_heartbeat():
 
 
 def test_a_leader_that_falls_silent_is_replaced_as_soon_as_a_busy_one():
-    ensemble, _client = idle()
+    ensemble, _client = idle(sleeps=True)
     silent, begun_ms = ensemble.leader, ensemble.now_ms
     ensemble.pause(silent)
     ensemble.until(lambda: any(ensemble.node(n).epoch & 0xFF00 != silent << 8 for n in (1, 2, 3)))
     assert ensemble.now_ms - begun_ms <= 1550
 
 
+def test_a_short_lease_outlasts_heartbeats_that_come_a_little_early():
+    ensemble, _client = idle(tick_ms=300, sleeps=True)
+    replicas = [ensemble[number].replica for number in ensemble.living]
+    assert not ensemble.run(10_000, lambda: not all(each.serves for each in replicas))
+
+
 def test_a_silent_session_expires_within_two_idle_heartbeats_of_its_timeout():
-    ensemble = ServedEnsemble.led(3)
+    ensemble = ServedEnsemble.led(3, sleeps=True)
     client = ensemble.client(ensemble.followers[0])
     ensemble.run(2000)
     client.send(OpCode.PING, xid=PING_XID)
