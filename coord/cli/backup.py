@@ -20,6 +20,7 @@ from coord.cli.console import (
     in_seconds,
     progress,
     shown_time,
+    warn,
     with_reasons,
 )
 from coord.cli.following import Habits, followed
@@ -80,13 +81,9 @@ def take(file: str, hosts: str, data: Path | None) -> None:
         if data is None:
             summary = trio.run(copied, client_config(hosts), target, advance)
         else:
-            with stopped_backup(data, _warn) as pieces:
+            with stopped_backup(data, warn) as pieces:
                 summary = write(target, pieces, advance)
     print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
-
-
-def _warn(sentence: str) -> None:
-    print(f"coord: {sentence}", file=sys.stderr)
 
 
 def _ends(file: str, hosts: str) -> Ends:
@@ -216,7 +213,7 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
         try:
             note_rehearsal(folder, int(time.time()))
         except OSError as error:
-            _warn(f"the alert does not learn of it: {folder} cannot be written: {error.strerror}")
+            warn(f"the alert does not learn of it: {folder} cannot be written: {error.strerror}")
     elif last_s := rehearsed_s(folder):
         print(f"its restore was last rehearsed {shown_time(1000 * last_s)}", file=said)
 
@@ -225,18 +222,18 @@ def _tell_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
     """Name all that is wrong with a folder; return whether it is whole all the same."""
     losses = {each.loss: each for each in stretches if each.loss is not None}
     for loss, stretch in losses.items():
-        _warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")
+        warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")
     is_whole = not losses
     for damage in found:
         if damage in losses:
             continue
         if damage.is_of_backup and damage.fault != MISSING:
             is_whole = False
-            _warn(str(damage))
+            warn(str(damage))
         elif damage.is_torn_end:
-            _warn(f"{damage}, as when the follower was ended just then. That is no damage")
+            warn(f"{damage}, as when the follower was ended just then. That is no damage")
         else:
-            _warn(f"{damage}. The times that are listed are whole without that")
+            warn(f"{damage}. The times that are listed are whole without that")
     return is_whole
 
 

@@ -6,13 +6,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import trio
-
 from coord.cli.console import Advance, shown_time
-from coord.cli.servers import CONNECTED_WITHIN_S
-from coord.client import Client, ClientConfig, connect
+from coord.cli.servers import connected
+from coord.client import Client, ClientConfig
 from coord.client.administration import backup_piece, backup_pieces
-from coord.client.servers import await_names
 from coord.storage.backups import BackupReader, BackupSummary
 from coord.storage.environment import whole_file
 from coord.wire.errors import BadArguments
@@ -43,11 +40,8 @@ def opened(file: str) -> Iterator[BinaryIO]:
 
 async def copied(config: ClientConfig, target: BinaryIO, advance: Advance) -> BackupSummary:
     """Copy a backup from whichever server answers."""
-    await await_names(config.hosts.addresses)
-    with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-        async with connect(config) as zk:
-            scope.deadline = float("inf")
-            return await copy(zk, target, advance)
+    async with connected(config) as zk:
+        return await copy(zk, target, advance)
 
 
 async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:

@@ -44,9 +44,14 @@ def with_reasons(sentence: str, error: BaseException) -> str:
     return "; ".join(filter(None, (sentence, *told)))
 
 
+def warn(sentence: str) -> None:
+    """Write one line to standard error."""
+    print(f"coord: {sentence}", file=sys.stderr, flush=True)
+
+
 def give_up(sentence: str, status: int) -> NoReturn:
     """End with one line on standard error."""
-    print(f"coord: {sentence}", file=sys.stderr)
+    warn(sentence)
     sys.exit(status)
 
 

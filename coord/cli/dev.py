@@ -22,6 +22,7 @@ import trio
 
 import coord
 from coord import unix
+from coord.cli.console import WRONG, give_up
 from coord.cli.guardian import KILL
 from coord.cli.hangups import Hangups
 from coord.cli.hold import GuardianProcess
@@ -308,8 +309,7 @@ def _greeting(ensemble: _Ensemble) -> str:
 
 
 def _refuse(sentence: str) -> NoReturn:
-    print(f"coord: {sentence}", file=sys.stderr)
-    sys.exit(2)
+    give_up(sentence, WRONG)
 
 
 def _python_path() -> str:

@@ -1,7 +1,6 @@
 """`coord settings`, `coord leader move ID`, `coord quorum set`: what the ensemble has agreed on."""
 
 import json
-import sys
 from collections.abc import Iterator
 from typing import Final
 
@@ -9,7 +8,7 @@ import click
 import trio
 
 from coord.cli.algorithm import algorithm_option
-from coord.cli.console import NOT_YET
+from coord.cli.console import NOT_YET, warn
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     ReconfigClient,
@@ -73,11 +72,10 @@ def settings(  # noqa: PLR0913 - one for each option
 
 def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
     if dropped := [name for name in before if name not in after]:
-        print(
-            f"coord: with this setting no password fits ACL entries hashed with"
+        warn(
+            "with this setting no password fits ACL entries hashed with"
             f" {' or '.join(dropped)}. If there are any, keep them with --digest-algorithm"
-            f" {','.join((*after, *dropped))}",
-            file=sys.stderr,
+            f" {','.join((*after, *dropped))}"
         )
 
 

@@ -1,6 +1,5 @@
 """`coord backup --follow DIR`: backups, and the log of the ensemble as it grows."""
 
-import sys
 import time
 from collections.abc import Sequence
 from typing import Final
@@ -9,12 +8,11 @@ import attrs
 import trio
 
 from coord.cli.backup_file import copy, described
-from coord.cli.console import shown_time
-from coord.cli.servers import CONNECTED_WITHIN_S
-from coord.client import Client, ClientConfig, connect
+from coord.cli.console import shown_time, warn
+from coord.cli.servers import connected
+from coord.client import Client, ClientConfig
 from coord.client.administration import log_entries
 from coord.client.parallel import for_each
-from coord.client.servers import await_names
 from coord.storage.archive import ArchiveWriter, GapError, Stretch, stretches_in
 from coord.storage.archive_files import Damage
 from coord.storage.archive_scrub import ArchiveScrub
@@ -77,7 +75,7 @@ class Following:
         """Add what is written, as soon as it is."""
         archive = self._archive
         if archive.loss is not None:
-            _warn(f"{archive.loss}. The ensemble is asked for what that has cost")
+            warn(f"{archive.loss}. The ensemble is asked for what that has cost")
         while True:
             if self._cut:
                 await self._fetch_again()
@@ -111,7 +109,7 @@ class Following:
         """Replace damaged backups, and find out which entries are to be fetched again."""
         archive = self._archive
         for damage in found:
-            _warn(str(damage))
+            warn(str(damage))
         newest = archive.newest.number if archive.newest else 0
         spoiled = [
             each
@@ -131,9 +129,9 @@ class Following:
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
             if (entries := await self._entries_behind(stretch)) is None:
-                _warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
+                warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
             elif entries:
-                _warn(f"{said} is fetched again")
+                warn(f"{said} is fetched again")
                 archive.go_on_at(stretch.end)
                 return
         # Only a backup shows that nothing is hidden in the damage, or leads past it.
@@ -210,19 +208,12 @@ class Following:
             self._is_elsewhere = True
             done = await trio.run_process(hook, shell=True, check=False)
             if done.returncode:
-                _warn(f"the hook ended with status {done.returncode}")
+                warn(f"the hook ended with status {done.returncode}")
                 self._is_elsewhere = False
             await trio.sleep(HOOK_EVERY_S)
 
 
-def _warn(sentence: str) -> None:
-    print(f"coord: {sentence}", file=sys.stderr, flush=True)
-
-
 async def followed(config: ClientConfig, archive: ArchiveWriter, habits: Habits) -> None:
     """Follow an ensemble until an error ends it."""
-    await await_names(config.hosts.addresses)
-    with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-        async with connect(config) as zk:
-            scope.deadline = float("inf")
-            await Following(zk, archive, habits).run()
+    async with connected(config) as zk:
+        await Following(zk, archive, habits).run()

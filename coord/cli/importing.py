@@ -7,7 +7,7 @@ import click
 
 from coord.cli.algorithm import algorithm_option
 from coord.cli.backup_file import STANDARD, described, opened, write
-from coord.cli.console import REFUSED, WRONG, Ends, explained, progress
+from coord.cli.console import REFUSED, WRONG, Ends, explained, progress, warn
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms, guessed, lockout
 from coord.state.permissions import hash_sizes
 from coord.storage.errors import StorageError
@@ -61,14 +61,13 @@ def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
     sizes = {size for acl in znodes.acls() for size in hash_sizes(acl)}
     found = named or guessed(sizes) or DEFAULT_ALGORITHMS
     if warning := lockout(sizes, found):
-        print(f"coord: {warning}", file=sys.stderr)
+        warn(warning)
     elif not named and found != DEFAULT_ALGORITHMS:
-        print(
-            f"coord: the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name"
+        warn(
+            f"the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name"
             " the algorithm. The restored ensemble accepts each of these, so every password works."
             " To keep one, give ZooKeeper's DigestAuthenticationProvider.digestAlg with"
-            " --digest-algorithm, here or later to `coord settings`",
-            file=sys.stderr,
+            " --digest-algorithm, here or later to `coord settings`"
         )
     return found
 
@@ -78,18 +77,16 @@ def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
     with progress("snapshot") as advance:
         damaged = newest_snapshot(znodes, folder, advance)
     for sentence in damaged:
-        print(f"coord: {sentence}", file=sys.stderr)
+        warn(sentence)
     if not has_logs(logs):
-        print(
-            f"coord: {logs} holds no log: what was written after the snapshot is left out. Where"
-            " the server's zoo.cfg has a dataLogDir, name it with --logs",
-            file=sys.stderr,
+        warn(
+            f"{logs} holds no log: what was written after the snapshot is left out. Where"
+            " the server's zoo.cfg has a dataLogDir, name it with --logs"
         )
     with progress("logs") as advance:
         follow_logs(znodes, logs, advance)
     if znodes.newest_zxid > znodes.zxid:
-        print(
-            f"coord: the snapshot has parts of what was written up to 0x{znodes.newest_zxid:x}, and"
-            f" the logs end at 0x{znodes.zxid:x}: bring them all, or some changes are half there",
-            file=sys.stderr,
+        warn(
+            f"the snapshot has parts of what was written up to 0x{znodes.newest_zxid:x}, and"
+            f" the logs end at 0x{znodes.zxid:x}: bring them all, or some changes are half there"
         )

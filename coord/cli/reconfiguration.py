@@ -21,10 +21,9 @@ from coord.cli.console import (
     give_up,
     with_reasons,
 )
-from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
-from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, ZooKeeperError, connect
+from coord.cli.servers import client_config, connected, hosts_option, shown
+from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.client.administration import alter
-from coord.client.servers import await_names
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 from coord.wire.errors import Unimplemented
@@ -117,11 +116,8 @@ def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) 
     """Let a command talk to an ensemble; end the process where something is in its way."""
 
     async def talk(config: ClientConfig) -> None:
-        await await_names(config.hosts.addresses)
-        with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-            async with connect(config) as zk:
-                scope.deadline = float("inf")
-                await work(ReconfigClient(zk, None if config.tls is None else config.tls.context()))
+        async with connected(config) as zk:
+            await work(ReconfigClient(zk, None if config.tls is None else config.tls.context()))
 
     no_answer = f"no server of {shown(hosts)} serves: `coord status` says why"
     another = "the server changes nothing so: it is another one, or an older coord"

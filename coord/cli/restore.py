@@ -9,7 +9,7 @@ from typing import BinaryIO
 import click
 
 from coord.cli.backup_file import STANDARD, described
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time
+from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.config import Config, ConfigError, load
 from coord.state.genesis import NewerReleaseError
@@ -62,25 +62,21 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
 
         if not is_folder:
             with _source(file) as source:
-                return restore_into(config.data_dir, source, founding, tell, warn=_warn)
+                return restore_into(config.data_dir, source, founding, tell, warn=warn)
         try:
-            replay = restore_moment(Path(file), moment, config.data_dir, founding, tell, _warn)
+            replay = restore_moment(Path(file), moment, config.data_dir, founding, tell, warn)
         except LossError as error:
             give_up(str(error), REFUSED if error.damage.is_of_backup else WRONG)
     _warn_of(replay, moment)
     return replay.summary
 
 
-def _warn(sentence: str) -> None:
-    print(f"coord: {sentence}", file=sys.stderr)
-
-
 def _warn_of(replay: Replay, moment: WantedState) -> None:
     for damage in replay.passed_over:
-        _warn(f"{damage}. {replay.path.name} and the logs were taken instead")
+        warn(f"{damage}. {replay.path.name} and the logs were taken instead")
     last_ms = replay.summary.taken_ms
     if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
-        _warn(
+        warn(
             f"the last write in the folder is of {shown_time(last_ms)}, before the time of"
             " --at. If the follower had stopped by then, later writes are not restored"
         )

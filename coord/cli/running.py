@@ -18,11 +18,10 @@ import click
 import trio
 
 from coord import unix
-from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, with_reasons
+from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, warn, with_reasons
 from coord.cli.hangups import Hangups
-from coord.cli.servers import CONNECTED_WITHIN_S, client_config, shown
-from coord.client import Client, ClientConfig, ZooKeeperError, connect
-from coord.client.servers import await_names
+from coord.cli.servers import client_config, connected, shown
+from coord.client import Client, ClientConfig, ZooKeeperError
 
 FORWARDED: Final = tuple(
     getattr(signal, f"SIG{name}")
@@ -107,7 +106,7 @@ class Running(abc.ABC):
             self._child.signal(unix.SIGHUP)
 
     def _give_up(self, sentence: str, status: int) -> None:
-        print(f"coord: {sentence}", file=sys.stderr)
+        warn(sentence)
         self._status = status
 
     async def _take_signals(
@@ -124,12 +123,8 @@ class Running(abc.ABC):
                     everything.cancel()
 
     async def _connect(self) -> None:
-        config = self._settings()
-        await await_names(config.hosts.addresses)
-        with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-            async with connect(config) as zk:
-                scope.deadline = float("inf")
-                await self._work(zk)
+        async with connected(self._settings()) as zk:
+            await self._work(zk)
 
 
 def taken_signals() -> list[signal.Signals]:
@@ -188,5 +183,5 @@ def start_child(
 
 def start_failure(command: Sequence[str], error: OSError) -> int:
     """Say why a command could not be started; return the exit status for it."""
-    print(f"coord: {command[0]}: {error.strerror}", file=sys.stderr)
+    warn(f"{command[0]}: {error.strerror}")
     return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE

@@ -6,13 +6,14 @@ The rest of coord is imported only where it is needed: `--help` does without Tri
 import os
 import socket
 import ssl
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 import click
 
 if TYPE_CHECKING:
-    from coord.client import ClientConfig, Tls
+    from coord.client import Client, ClientConfig, Tls
     from coord.config import Config
     from coord.wire.address import Address
 
@@ -143,6 +144,21 @@ def client_config(hosts: str) -> "ClientConfig":
     from coord.client import ClientConfig
 
     return ClientConfig.from_env({**os.environ, "COORD_HOSTS": hosts})
+
+
+@asynccontextmanager
+async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
+    """Give a client with a session; raises trio.TooSlowError. The DNS does not use up the limit."""
+    import trio
+
+    from coord.client import connect
+    from coord.client.servers import await_names
+
+    await await_names(config.hosts.addresses)
+    with trio.fail_after(CONNECTED_WITHIN_S) as scope:
+        async with connect(config) as zk:
+            scope.deadline = float("inf")
+            yield zk
 
 
 def hosts_for_command(hosts: str) -> str:

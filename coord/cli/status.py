@@ -15,7 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from coord.cli.asking import Row, ask_all
-from coord.cli.console import TABLE_WIDTH
+from coord.cli.console import TABLE_WIDTH, warn
 from coord.cli.diagnosis import diagnose, is_former, known_as, newest_of
 from coord.cli.servers import hosts_option, is_guessed
 from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots
@@ -93,13 +93,13 @@ def _found_here(tls: ssl.SSLContext | None) -> tuple[ClientConfig, ssl.SSLContex
 
     found = hosts_here(tls)
     if found.note:
-        print(f"coord: {found.note}", file=sys.stderr)
+        warn(found.note)
     return _config(found.hosts), found.tls
 
 
 def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
     for fault in faults:
-        print(f"coord: {fault}", file=sys.stderr)
+        warn(fault)
     sys.exit(exit_status)
 
 

@@ -3,13 +3,13 @@
 import json
 import os
 import signal
-import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from typing import IO
 
 import click
 
+from coord.cli.console import warn
 from coord.cli.running import Running, start_child, start_failure
 from coord.cli.servers import hosts_for_command, hosts_option
 from coord.cli.znode import print_data, record
@@ -125,7 +125,7 @@ class Watching(Running):
                     child.signal(signal.SIGTERM)
                 self._child = None
         if self._status and not self._signal:
-            print(f"coord: {self.command[0]} ended with status {self._status}", file=sys.stderr)
+            warn(f"{self.command[0]} ended with status {self._status}")
 
     def _environment(self, state: Znode | None) -> Mapping[str, str]:
         return {

@@ -13,7 +13,7 @@ reply to a ping waits behind them for longer than its client does."""
 PROBE_S: Final = 1
 """A connection on which nothing was said for so long is probed, and again after as long."""
 _UNNAMED: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
-"""Options that the kernel has, and a Python built for older ones does not name, as conda's."""
+"""Options that the kernel has, but a Python built for older kernels does not name."""
 
 
 def limit_unsent(stream: Stream) -> None:
