@@ -62,9 +62,14 @@ def migrating(source: str, target: str, port: int) -> Iterator[Callable[..., str
         def ask(words: str, number: int = 0) -> str:
             if number:
                 process.send_signal(number)
-            for line in process.stdout or ():
-                if words in line:
-                    return line
+            limit = threading.Timer(PATIENCE_S, process.kill)
+            limit.start()
+            try:
+                for line in process.stdout or ():
+                    if words in line:
+                        return line
+            finally:
+                limit.cancel()
             raise AssertionError(f"it has ended without {words!r}")
 
         yield ask

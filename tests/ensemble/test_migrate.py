@@ -70,8 +70,8 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
             ask("switched in", signal.SIGUSR1)
         wait_for(lambda: sum(len(worker.jobs) for worker in workers) > before + 50, "all go on")
         assert everything(new, "/app") == everything(old, "/app")
+        ask("clients are still connected here")  # first: it is said only once
         ask("switched already", signal.SIGUSR1)
-        ask("clients are still connected here")
         lock.client.sync()  # raises LockLost unless it is held
         for worker in workers:
             owner = everything(new, "/locks")[worker.lock][1].ephemeral_owner
