@@ -143,7 +143,24 @@ async def test_one_is_inside_however_go_stalls(autojump_clock, released, seed):
     assert min(got_in[who] for who in ("go", "coord", "zk")) > 5
 
 
-async def test_those_races_catch_a_pause_in_place_of_the_guard(autojump_clock, monkeypatch):
+async def race_with_a_late_listing(zk, other):
+    """Go joins behind our holder, lists after it has left, and then ours asks again."""
+    one = GoRace("/x", Counter())
+    async with zk.lock("/x"):
+        late = await GoLock(other).join()
+        await trio.sleep(3)
+    if await late.wait():
+        one.inside.append("go")
+    async with zk.lock("/x"):
+        await one.work("coord")
+    return one.got_in
+
+
+async def test_one_is_inside_when_go_lists_late(zk, other):
+    assert await race_with_a_late_listing(zk, other) == {"coord": 1}
+
+
+async def test_those_races_catch_a_pause_in_place_of_the_guard(zk, other, monkeypatch):
     async def sweep(self, calls, _names, queue):
         gone = [each.name for each in queue[1:] if may_be_go(each.name)]
         if self.path.endswith(queue[0].name):
@@ -153,7 +170,7 @@ async def test_those_races_catch_a_pause_in_place_of_the_guard(autojump_clock, m
         return []
 
     monkeypatch.setattr(Sweeping, "_sweep", sweep)
-    assert (await race(0))["second"] > 0
+    assert await race_with_a_late_listing(zk, other) == {"second": 1}
 
 
 async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, zk, other):
