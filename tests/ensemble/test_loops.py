@@ -3,7 +3,6 @@
 import asyncio  # noqa: TID251  (the client for it is tested)
 import pickle
 import socket
-from importlib.util import find_spec
 
 import pytest
 
@@ -69,8 +68,6 @@ def test_a_shared_client_blocks_no_loop_while_it_connects_and_tries_anew_after_a
 @pytest.mark.parametrize("when", ["first", "late"])
 @pytest.mark.parametrize("name", ["gevent", "eventlet"])
 def test_green_threads_are_refused_with_what_to_do(coord, name, when):
-    if find_spec(name) is None:
-        pytest.skip(f"{name} is not installed")
     said = run_python("-W", "ignore", "-c", GREEN, name, when, COORD_HOSTS=coord.hosts)
     assert f"{name} has patched the process: use workers with threads" in said
     assert "Traceback" not in said
