@@ -22,6 +22,24 @@ from coord.frozen import define
 _log = LibraryLog("recipes.lines")
 
 
+def _tell_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
+    if holder.who is waiter.who:
+        _log.warning(
+            "%s waits for %s behind a block that it has left open itself: it goes on only if"
+            " another thread or task leaves that block. Locks are not reentrant",
+            waiter.describe(),
+            path,
+        )
+    else:
+        _log.warning(
+            "%s waits for %s behind %s: if the holder waits for it in turn, neither"
+            " goes on. Pass on what the block gives instead of taking it again",
+            waiter.describe(),
+            path,
+            holder.describe(),
+        )
+
+
 @define(eq=False)
 class _Line:
     gate: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(1))
@@ -42,13 +60,7 @@ class _Line:
                 for holder, waiter in self._waits():
                     if waiter in before and not holder.is_named and holder.may_await(waiter):
                         holder.is_named = True
-                        _log.warning(
-                            "%s waits for %s behind %s: if the holder waits for it in turn, neither"
-                            " goes on. Pass on what the block gives instead of taking it again",
-                            waiter.asker.describe(),
-                            path,
-                            holder.asker.describe(),
-                        )
+                        _tell_of_wait(path, holder.asker, waiter.asker)
 
     def _waits(self) -> "Iterator[tuple[Turn, Turn]]":
         """Yield each turn that is through the gate with each later one that has to wait for it."""

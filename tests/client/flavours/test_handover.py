@@ -127,6 +127,15 @@ def test_a_thread_of_a_pool_that_waits_for_its_parent_is_named(zk, pool, caplog,
     assert "pool.submit(is_waited_for" in line
 
 
+def test_a_thread_that_waits_for_a_block_it_left_open_is_named(zk, pool, caplog, impatient):
+    with ExitStack() as stack:
+        stack.enter_context(zk.lock("/lock"))
+        assert is_waited_for(zk, 0.5)
+    (line,) = caplog.messages
+    assert line.startswith("the thread MainThread (at ")
+    assert "waits for /lock behind a block that it has left open itself" in line
+
+
 def test_requests_that_take_turns_in_a_pool_are_not_named(zk, pool, caplog, impatient):
     pool.submit(Context().run, (block := wrapped(zk)).__enter__).result()
     assert pool.submit(Context().run, is_waited_for, zk, 0.2).result()
