@@ -26,7 +26,7 @@ from coord.client.bridge import (
     loss_in,
     take_back,
 )
-from coord.client.ending import PROCESS
+from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import CLOSED, ClientClosed
 from coord.client.logs import LibraryLog
 from coord.client.remote import Flavour, Remote
@@ -103,21 +103,26 @@ async def _wait(
     give_up: Callable[[], object],
     ended: Answers,
     refuse: Callable[[Outcome[Any]], object] = lambda _outcome: None,
+    *,
+    is_block: bool = False,
 ) -> Any:
     """Return what came out. When it is cancelled, give up, and wait until all is cleaned up.
 
     refuse: takes what came out all the same.
+    is_block: whether giving up takes back what came out.
     """
     try:
         while isinstance(outcome := await answers.get(), Visit):
-            await _halt_at_exit(give_up)
+            if await _pause_at_exit(give_up):
+                raise ClientClosed(ENDS)
             await outcome.run()
     except asyncio.CancelledError as cancelled:
         give_up()
         refuse(end := await ended.end(sys.maxsize))
         _note_wait(cancelled, end)
         raise
-    await _halt_at_exit(give_up)
+    if await _pause_at_exit(give_up) and is_block:
+        raise ClientClosed(ENDS)
     error = getattr(outcome, "error", None)
     if isinstance(error, ClientClosed) and error.args == (CLOSED,):
         raise ClientClosed(
@@ -127,18 +132,16 @@ async def _wait(
     return outcome.unwrap()
 
 
-async def _halt_at_exit(give_up: Callable[[], object]) -> None:
-    """Go no further in a thread that Python is about to stop; a holder goes on, to be told."""
-    if PROCESS.stops_caller:
-        within = _inside.get(asyncio.current_task(), ())
-        if not any(each.body.holds for each in within):
-            give_up()
-            _halted.append(never := asyncio.Event())
-            await never.wait()
-
-
-_halted: list[asyncio.Event] = []
-"""Keeps the tasks that wait for the end of the process from being collected."""
+async def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
+    """Pause a task that Python is about to stop, and say so; a holder goes on, to be told."""
+    if not PROCESS.pauses_caller or any(
+        each.body.holds for each in _inside.get(asyncio.current_task(), ())
+    ):
+        return False
+    give_up()
+    while PROCESS.pauses_caller:  # noqa: ASYNC110  (Python stops it a moment later)
+        await asyncio.sleep(UNWIND_SECONDS)
+    return True
 
 
 class TaskAsker(Asker):
@@ -285,6 +288,7 @@ class TaskScope(Enterable):
 
     async def __aenter__(self) -> Any:
         self.use()
+        await _pause_at_exit()
         entered, self._ended = Answers(), Answers()
         self._inside = inside = TaskBody(self._thread, asyncio.get_running_loop())
         tells = (entered.put, self._ended.put)
@@ -292,7 +296,7 @@ class TaskScope(Enterable):
         self._asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
         self._block = Block(inside.body, self._enter, tells, self._asker, _bodies(task))
         self._block.life.start()
-        value = await _wait(entered, self._block.give_up, self._ended)
+        value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
         if (lost := loss_in(value, self._thread)) is not None:
             inside.body.end(Error(Abandoned()))  # no body has run, so nothing of it is done
             await self._ended.end(_requests(), self._hurry)
@@ -350,6 +354,7 @@ class Asyncio(Flavour):
         function: Callable[[], Awaitable[Any]],
         make: Callable[..., Errand],
     ) -> Any:
+        await _pause_at_exit()
         thread, answers, task = remote._thread, Answers(), asyncio.current_task()  # noqa: SLF001
         errand = make(thread, function, answers.put, TaskAsker(task), _bodies(task))
         errand.start()

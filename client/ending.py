@@ -1,7 +1,9 @@
 """The end of a process, for the clients that are still connected.
 
 1. The bodies that other threads still run lose their holds, and get a second to end. A body that
-   ends gives its hold back, as after any loss. From now on no daemon thread begins another one.
+   ends gives its hold back, as after any loss. From now on a daemon thread that holds nothing
+   pauses at its next call, and so begins no body. The pause has a limit, because an `atexit`
+   handler that runs after the library's may wait for that thread.
 2. The shared clients that hold nothing close their sessions.
 3. A body that goes on must not run beside the next holder. So every other session is closed only
    when Python has stopped all daemon threads, the library's included: by a finalizer, over a
@@ -12,6 +14,7 @@ There the third step closes only the sessions that hold nothing.
 """
 
 import atexit
+import math
 import os
 import socket
 import sys
@@ -38,6 +41,9 @@ GRACE_SECONDS = 1.0
 
 UNWIND_SECONDS = 0.1
 """How long threads have for the handlers around the blocks that they have left."""
+
+PAUSE_SECONDS = 3.0
+"""How long daemon threads pause, counted from the first step."""
 
 ENDS = "the process ends"
 
@@ -68,6 +74,7 @@ class Residents:
         """By hold: the thread of its body, where that is not the thread of its client."""
         self.ended_by: threading.Thread | None = None
         """The thread that ends the process, once that has begun."""
+        self._paused_until = math.inf
         self.news: SimpleQueue[Callable[[], object] | set[threading.Thread]] = SimpleQueue()
         """For that thread: functions to call, and from each client the threads that it has told."""
 
@@ -84,12 +91,12 @@ class Residents:
             self._clients.pop(loop, None)
 
     @property
-    def stops_caller(self) -> bool:
-        """Whether the process ends, and Python will stop the calling thread."""
+    def pauses_caller(self) -> bool:
+        """Whether the process ends, and Python is about to stop the calling thread."""
         if self.ended_by is None:
             return False
         caller = threading.current_thread()
-        return caller.daemon and caller is not self.ended_by
+        return caller.daemon and caller is not self.ended_by and monotonic() < self._paused_until
 
     def end_clients(self) -> None:
         """Take the first two steps."""
@@ -103,6 +110,7 @@ class Residents:
 
     def end_process(self) -> None:
         """Take all three steps."""
+        self._paused_until = monotonic() + PAUSE_SECONDS
         self.end_clients()
         _farewells.extend(filter(None, map(_prepare_farewell, self._clients.copy())))
 

@@ -35,7 +35,8 @@ from coord.client.bridge import (
     loss_in,
     take_back,
 )
-from coord.client.ending import PROCESS
+from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
+from coord.client.errors import ClientClosed
 from coord.client.remote import Flavour, Remote
 from coord.client.scopes import Enterable
 from coord.clock import monotonic
@@ -223,6 +224,7 @@ class ThreadScope(ThreadBody, Enterable):
 
         context: that of the tasks in the thread; None: a copy of the caller's.
         """
+        _pause_at_exit()
         entered = Answers()
         tells = (entered.put, self._hear_end)
         if context is None:  # an empty one is false as well
@@ -232,7 +234,8 @@ class ThreadScope(ThreadBody, Enterable):
         self.thread.demand_another()
         try:
             block.life.start()
-            value = _wait(entered, block.give_up, partial(_end_of, block.life, self._ended))
+            end = partial(_end_of, block.life, self._ended)
+            value = _wait(entered, block.give_up, end, is_block=True)
             self._is_open = True
         except BaseException:
             self._give_up(block.give_up)
@@ -345,11 +348,14 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
     return answers.get(timeout=left)
 
 
-def _halt_at_exit(give_up: Callable[[], object]) -> None:
-    """Go no further in a thread that Python is about to stop; a holder goes on, to be told."""
-    if PROCESS.stops_caller and not any(each.body.holds for each in _around()):
-        give_up()
-        threading.Event().wait()  # Python stops it a moment later, and nobody wants to hear why
+def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
+    """Pause a thread that Python is about to stop, and say so; a holder goes on, to be told."""
+    if not PROCESS.pauses_caller or any(each.body.holds for each in _around()):
+        return False
+    give_up()
+    while PROCESS.pauses_caller:  # Python stops it a moment later, and nobody wants to hear why
+        threading.Event().wait(UNWIND_SECONDS)
+    return True
 
 
 def _wait(
@@ -357,14 +363,18 @@ def _wait(
     give_up: Callable[[], object],
     end: Callable[[], Outcome[Any]],
     refuse: Callable[[Outcome[Any]], object] = lambda _outcome: None,
+    *,
+    is_block: bool = False,
 ) -> Any:
     """Return what came out. Who waits no longer gives up, and waits until all is cleaned up.
 
     refuse: takes what came out all the same.
+    is_block: whether giving up takes back what came out.
     """
     try:
         while isinstance(outcome := _next(answers), Visit):
-            _halt_at_exit(give_up)
+            if _pause_at_exit(give_up):
+                raise ClientClosed(ENDS)  # noqa: TRY301
             outcome.run()
     except Empty:
         give_up()
@@ -375,7 +385,8 @@ def _wait(
         give_up()
         refuse(end())
         raise
-    _halt_at_exit(give_up)
+    if _pause_at_exit(give_up) and is_block:
+        raise ClientClosed(ENDS)
     if is_abandoned(outcome):
         _demand_bodies()
     return outcome.unwrap()
@@ -398,6 +409,7 @@ class Threads(Flavour):
         make: Callable[..., Errand] = Errand,
     ) -> Any:
         """Run it in the thread, and return what it returns."""
+        _pause_at_exit()
         thread, answers = remote._thread, Answers()  # noqa: SLF001
         errand = make(thread, function, answers.put, _waits_as(), _bodies())
         try:

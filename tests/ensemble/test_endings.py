@@ -106,6 +106,34 @@ with client.blocking.connect(HOSTS) as zk:
     zk.sync()
     print(len(zk.describe_lock(PATH).holders), zk.exists(f"{PATH}-waits"))
 """
+JOINED = """
+@atexit.register
+def after_the_library():
+    may_flush.set()
+    has_flushed.wait(20)
+
+import asyncio
+from coord import client
+
+def thread():
+    with client.blocking.connect(HOSTS) as zk:
+        has_begun.set()
+        may_flush.wait()
+        with zk.lock(PATH):
+            print(zk.create(f"{PATH}-flushed"))
+    has_flushed.set()
+
+async def flush():
+    async with client.asyncio.connect(HOSTS) as zk:
+        has_begun.set()
+        may_flush.wait()
+        async with zk.lock(PATH):
+            print(await zk.create(f"{PATH}-flushed"))
+    has_flushed.set()
+
+may_flush, has_flushed = threading.Event(), threading.Event()
+start(thread if PATH == "/thread" else lambda: asyncio.run(flush()))
+"""
 
 
 def is_free(hosts, path):
@@ -126,6 +154,12 @@ def test_a_body_that_goes_on_keeps_its_lock_for_as_long_as_it_can_run_and_no_lon
     said = run_python("-c", BEGINNING + STUBBORN, "/stubborn", COORD_HOSTS=coord.hosts)
     assert said == "1 holds, its thread runs: True\n"
     assert is_free(coord.hosts, "/stubborn")
+
+
+@pytest.mark.parametrize("path", ["/thread", "/loop"])
+def test_a_daemon_thread_goes_on_when_a_later_exit_handler_waits_for_it(coord, path):
+    said = run_python("-c", BEGINNING + JOINED, path, COORD_HOSTS=coord.hosts)
+    assert said == f"{path}-flushed\n"
 
 
 def test_a_worker_closes_only_the_sessions_in_which_no_body_goes_on(coord):
