@@ -7,6 +7,8 @@ asks for that. It takes seconds then, for mypyc is not even fetched.
 pyproject.toml names the modules under [tool.coord]. What they were compiled from is recorded beside
 the package, so that a process can tell when the sources have changed since. So is the commit,
 and why compiling failed: pip hides the warnings of a build that succeeds.
+
+Outside the package only coord.pth and _coord_alias.py are installed, for `import client`.
 """
 
 import json
@@ -35,7 +37,7 @@ from setuptools.command.sdist import sdist
 BUILDING = {"bdist_wheel", "editable_wheel"}
 # What compiling needs: mypyc, and the packages whose types the compiled modules use.
 COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5", "trio>=0.27"]
-OWN = ".build/backend.py"
+ALIAS = Path(".build/_coord_alias.py")
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
 COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/server.py
 REASON = Path("coord/not_compiled.txt")  # read by both, too
@@ -53,12 +55,12 @@ class Backend(_BuildMetaBackend):
         if "editable_wheel" in sys.argv:
             remove_compiled()
         record_commit()
-        compiled, TwoNames.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
+        compiled, Sources.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
         setup(
             packages=packages(),
             package_dir={"coord.client": "client"},
             ext_modules=compiled,
-            cmdclass={"build_py": TwoNames, "build_ext": AllOrNothing, "sdist": WithBackend},
+            cmdclass={"build_py": Sources, "build_ext": AllOrNothing, "sdist": WithBackend},
         )
 
     def _get_build_requires(self, _settings: Any, requirements: list[str]) -> list[str]:
@@ -68,24 +70,22 @@ class Backend(_BuildMetaBackend):
         ]
 
 
-class TwoNames(build_py):
-    """Of the client's older name, `client`, a wheel holds what leads to `coord.client`."""
+class Sources(build_py):
+    """Puts in place all that is not compiled."""
 
     reason = ""
     """Why the compiler is not even tried; "": it is, or nobody wants it."""
 
     def run(self) -> None:
-        """Copy the sources, and put the reason beside them."""
+        """Copy the sources, and add the reason and the finder of the older name `client`."""
+        # A wheel takes all of this folder, with what the build of another commit has left there.
+        shutil.rmtree(self.build_lib, ignore_errors=True)
         super().run()
         record_reason(self, self.reason)
-
-    def build_module(self, module: str, module_file: str, package: str) -> Any:
-        """Write one line for each module: type checkers read it, for they run no finder."""
-        made = super().build_module(module, module_file, package)
-        if f"{package}.".startswith("client.") and (package, module) != ("client", "__init__"):
-            name = f"coord.{package}.{module}".removesuffix(".__init__")
-            Path(made[0]).write_text(f"from {name} import *\n")
-        return made
+        install = self.get_finalized_command("install")
+        top = Path(install.install_lib if self.editable_mode else self.build_lib)
+        shutil.copyfile(ALIAS, top / ALIAS.name)
+        (top / "coord.pth").write_text(f"import {ALIAS.stem}\n")
 
 
 class AllOrNothing(build_ext):
@@ -117,19 +117,20 @@ class WithBackend(sdist):
     """An archive of the sources from which coord can be built again."""
 
     def make_release_tree(self, base_dir: str, files: list[str]) -> None:
-        """Add what no rule of setuptools takes for a part: this module, and the manual."""
+        """Add what no rule of setuptools takes for a part: this folder, and the manual."""
+        own = [str(path) for path in Path(".build").glob("*.py")]
         manual = [str(path) for path in Path("docs").rglob("*") if path.is_file()]
-        super().make_release_tree(base_dir, [*files, OWN, *manual])
+        super().make_release_tree(base_dir, [*files, *own, *manual])
 
 
 def packages() -> list[str]:
-    """Return all packages, the client's under both its names.
+    """Return all packages, the folder client/ as `coord.client`.
 
     The link coord/client is not needed for that: git writes none on some machines.
     """
     client = find_packages(include=["client", "client.*"])
     server = find_packages(include=["coord", "coord.*"], exclude=["coord.client", "coord.client.*"])
-    return [*server, *client, *(f"coord.{name}" for name in client)]
+    return [*server, *(f"coord.{name}" for name in client)]
 
 
 def record_commit() -> None:
@@ -188,8 +189,9 @@ def extensions() -> tuple[list[Extension], str]:
     try:
         from mypyc.build import mypycify
 
+        # The group names the library that all modules share: coord/shared__mypyc.
         # Above level 1, C compilers take twice as long, and what they make is no faster.
-        found = mypycify(modules, group_name="coord", opt_level="1", debug_level="0")
+        found = mypycify(modules, group_name="coord.shared", opt_level="1", debug_level="0")
     except (Exception, SystemExit) as failure:  # noqa: BLE001 - whatever it is, all works without
         return [], f"mypyc failed: {failure!r}"
     for extension in found:

@@ -1,7 +1,7 @@
 """The name `client`, by which programs imported this library before it was `coord.client`.
 
 The older name leads to the same modules, so a class is the same under both. It works where nothing
-else is called so: a file client.py beside a program goes before, as Python has it.
+else is called so. An installation has no folder of that name: .build/_coord_alias.py leads here.
 
 Programs, and what they have pickled, also name modules that the library had then. Each leads to the
 one in which its classes are now.

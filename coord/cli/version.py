@@ -83,7 +83,8 @@ def outdated(package: Path = PACKAGE) -> list[str]:
     found = []
     for path in _compiled_files(package):
         name, dot, suffix = path.name.partition(".")
-        if dot + suffix in EXTENSION_SUFFIXES:
+        # The library that all compiled modules share has no source of its own.
+        if dot + suffix in EXTENSION_SUFFIXES and not name.endswith("__mypyc"):
             source = path.with_name(f"{name}.py")
             text = source.read_bytes() if source.exists() else b""
             module = source.relative_to(package.parent).as_posix()

@@ -51,6 +51,6 @@ def test_a_compiled_module_whose_source_changed_or_went_is_outdated(package):
     (package / "compiled.json").write_text(json.dumps({f"coord/{n}.py": digest for n in names}))
     for name, text in (("same", b"as compiled"), ("changed", b"else"), ("pure", b"else")):
         (package / f"{name}.py").write_bytes(text)
-    for name in (*names, "unrecorded"):
+    for name in (*names, "unrecorded", "shared__mypyc"):
         (package / f"{name}{EXTENSION_SUFFIXES[0]}").write_bytes(b"")
     assert outdated(package) == ["coord/changed.py", "coord/gone.py", "coord/unrecorded.py"]

@@ -1,5 +1,6 @@
 """The build backend, on a small project: what it compiles or leaves, and where the client goes."""
 
+import shutil
 import sys
 import tarfile
 import zipfile
@@ -9,7 +10,6 @@ import pytest
 
 from tests.ensemble.commands import ROOT, committed, run
 
-BACKEND = ROOT / ".build" / "backend.py"
 PROJECT = """
 [project]
 name = "coord"
@@ -36,8 +36,7 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 def project(tmp_path):
     pytest.importorskip("setuptools", minversion="77")
     (tmp_path / "coord").mkdir()
-    (tmp_path / ".build").mkdir()
-    (tmp_path / ".build" / "backend.py").write_text(BACKEND.read_text())
+    shutil.copytree(ROOT / ".build", tmp_path / ".build")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     for name in ("__init__", "one", "two"):
         (tmp_path / "coord" / f"{name}.py").write_text(f'"""{name}."""\nNAME: str = "{name}"\n')
@@ -114,18 +113,29 @@ def test_an_installation_without_compiling_removes_what_an_earlier_one_compiled(
     assert compiled_in(project) == []
 
 
-def test_a_wheel_holds_the_client_once_and_lines_that_lead_there_from_its_older_name(project):
+def outside_the_package(wheel):
+    with zipfile.ZipFile(wheel) as opened:
+        return {name for name in opened.namelist() if not name.startswith(("coord/", "coord-0."))}
+
+
+def test_a_wheel_holds_the_client_within_coord_whatever_an_earlier_build_has_left(project):
     (project / "coord" / "client").write_text("../client")  # a link, as git writes it on Windows
-    with zipfile.ZipFile(build(project, "build_wheel", COORD_PURE="1")) as wheel:
-        held = {name: wheel.read(name).decode() for name in wheel.namelist() if "client" in name}
-    assert held == {
-        "coord/client/__init__.py": '"""__init__."""\n',
-        "coord/client/errors.py": '"""errors."""\n',
-        "coord/client/recipes/__init__.py": '"""recipes/__init__."""\n',
-        "client/__init__.py": '"""__init__."""\n',
-        "client/errors.py": "from coord.client.errors import *\n",
-        "client/recipes/__init__.py": "from coord.client.recipes import *\n",
-    }
+    (project / "build" / "lib" / "client").mkdir(parents=True)
+    (project / "build" / "lib" / "client" / "__init__.py").touch()
+    wheel = build(project, "build_wheel", COORD_PURE="1")
+    assert outside_the_package(wheel) == {"coord.pth", "_coord_alias.py"}
+    with zipfile.ZipFile(wheel) as opened:
+        assert opened.read("coord/client/errors.py") == b'"""errors."""\n'
+
+
+@pytest.mark.skipif(not shutil.which("cc"), reason="there is no C compiler")
+def test_compiled_modules_and_what_they_share_are_within_coord(project):
+    wheel = build(project, "build_wheel", COORD_PURE="", CFLAGS="-O0")
+    assert outside_the_package(wheel) == {"coord.pth", "_coord_alias.py"}
+    shutil.unpack_archive(wheel, project / "installed", "zip")
+    program = "import coord.one; print(coord.one.NAME, coord.one.__spec__.origin)"
+    done = run(sys.executable, "-c", program, folder=project / "installed", PYTHONPATH="")
+    assert done.stdout == f"one {project}/installed/coord/one{SUFFIX}\n"
 
 
 def test_what_compiles_is_asked_for_only_where_something_is_compiled(project):

@@ -1,0 +1,137 @@
+"""What pip installs of this checkout, and who gets the name `client` afterwards."""
+
+import shutil
+import site
+import sys
+import sysconfig
+import venv
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.ensemble.commands import ROOT, run
+from tests.gates.test_backend import build
+
+OLDER_PROGRAM = r"""
+import importlib.util, pickle
+assert importlib.util.find_spec("client")
+assert pickle.loads(b"cclient.tree\nTree\n.").__name__ == "Tree"
+import client, client.testing, coord.client
+from client import blocking
+from client.errors import LockLost
+assert client is coord.client and LockLost is client.LockLost and blocking.connect
+"""
+OLDER_TEST = "async def test_it(servers):\n    assert servers.connect\n"
+OWN_PROGRAM = "import sys, client.api; print(client.api.WHOSE, 'coord' in sys.modules)"
+LATER_FINDER = """
+import sys, importlib.machinery
+class Editable:
+    def find_spec(name, path=None, target=None):
+        return importlib.machinery.PathFinder.find_spec(name, path or ["elsewhere"])
+sys.meta_path.append(Editable)
+"""
+
+
+class VirtualEnvironment:
+    """It has the dependencies of the one that runs the tests, but not its coord."""
+
+    def __init__(self, folder):
+        venv.create(folder / "venv", symlinks=True)
+        self.folder = folder
+        self.top = folder / "venv"
+        self.site = Path(sysconfig.get_path("purelib", "venv", {"base": str(self.top)}))
+        borrowed = {str(Path(trio.__file__).parents[1]), *site.getsitepackages()}
+        (self.site / "borrowed.pth").write_text("\n".join(borrowed))
+
+    def python(self, *arguments):
+        program = str(self.top / "bin" / "python")
+        done = run(program, "-B", *arguments, folder=self.folder, PYTHONPATH="")
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def install(self, wheel):
+        self.python("-m", "pip", "install", "--no-deps", "--no-index", "--no-compile", "-I", wheel)
+
+    def files(self):
+        return {*self.top.rglob("*")}
+
+
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory):
+    pytest.importorskip("setuptools", minversion="77")
+    pytest.importorskip("pip")
+    copy = tmp_path_factory.mktemp("checkout")
+    made = shutil.ignore_patterns("*.so", "__pycache__")
+    for name in (".build", "client", "coord"):
+        shutil.copytree(ROOT / name, copy / name, symlinks=True, ignore=made)
+    shutil.copy(ROOT / "pyproject.toml", copy)
+    return copy
+
+
+@pytest.fixture(scope="module", params=["build_wheel", "build_editable"])
+def wheel(request, checkout):
+    return str(build(checkout, request.param, COORD_PURE="1"))
+
+
+@pytest.fixture(scope="module")
+def shared(wheel, tmp_path_factory):
+    environment = VirtualEnvironment(tmp_path_factory.mktemp("installed"))
+    environment.install(wheel)
+    return environment
+
+
+@pytest.fixture
+def installed(shared, tmp_path):
+    shared.folder = tmp_path
+    yield shared
+    shutil.rmtree(shared.site / "client", ignore_errors=True)
+
+
+def write(path, text):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+
+
+def test_programs_pickles_and_tests_of_the_releases_go_on(installed):
+    installed.python("-c", OLDER_PROGRAM)
+    write(installed.folder / "test_older.py", OLDER_TEST)
+    plugin = ("-p", "client.testing.pytest_plugin", "-o", "trio_mode=true")
+    assert "1 passed" in installed.python("-m", "pytest", *plugin, "test_older.py")
+
+
+@pytest.mark.parametrize("is_namespace", [True, False])
+@pytest.mark.parametrize("where", ["beside", "installed", "editable"])
+def test_whatever_else_is_called_client_goes_first(installed, where, is_namespace):
+    folders = {"beside": installed.folder, "installed": installed.site}
+    own = folders.get(where, installed.folder / "elsewhere") / "client"
+    write(own / "api.py", "WHOSE = 'theirs'")
+    if not is_namespace:
+        write(own / "__init__.py", "")
+    assert installed.python("-c", LATER_FINDER + OWN_PROGRAM) == "theirs False\n"
+    both = f"{LATER_FINDER}from coord.client import connect; {OWN_PROGRAM}"
+    assert installed.python("-c", both) == "theirs True\n"
+
+
+def test_bytecode_that_an_upgrade_has_left_is_no_package(installed):
+    cached = f"pytest_plugin.{sys.implementation.cache_tag}-pytest-9.0.pyc"
+    write(installed.site / "client" / "testing" / "__pycache__" / cached, "")
+    installed.python("-c", OLDER_PROGRAM)
+
+
+def test_another_program_loads_one_small_module_and_asks_it_last(installed):
+    program = "import sys; print(sys.meta_path[-1].__name__, *sys.modules)"
+    last, *modules = installed.python("-c", program).split()
+    ours = [name for name in modules if "coord" in name and "editable" not in name]
+    assert (last, ours) == ("CoordAlias", ["_coord_alias"])
+
+
+def test_uninstalling_leaves_nothing_and_takes_nothing_else(wheel, tmp_path):
+    environment = VirtualEnvironment(tmp_path)
+    write(environment.site / "client" / "__init__.py", "WHOSE = 'theirs'")
+    before = environment.files()
+    environment.install(wheel)
+    assert all("coord" in str(path.relative_to(tmp_path)) for path in environment.files() - before)
+    environment.python("-m", "pip", "uninstall", "--yes", "coord")
+    assert environment.files() == before
+    assert environment.python("-c", "import client; print(client.WHOSE)") == "theirs\n"
