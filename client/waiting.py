@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from datetime import timedelta
 from functools import cache
-from numbers import Real
-from typing import Final, TypeVar
+from numbers import Number
+from typing import Any, Final, TypeVar
 
 import trio
 
@@ -65,12 +65,12 @@ def patiently(
 
     0 and 1 are False and True. A number below 0 is no limit, as for Python's own locks.
     """
-    seconds = wait.total_seconds() if isinstance(wait, timedelta) else wait
+    seconds: Any = wait.total_seconds() if isinstance(wait, timedelta) else wait
     if isinstance(seconds, int) and seconds == 1 and wait is not True:
         _tell_of_one()
-    elif wait is not True and isinstance(seconds, Real) and float(seconds) > 0:
+    elif wait is not True and isinstance(wait, Number | timedelta) and float(seconds) > 0:
         return _entered_within(float(seconds), make)
-    elif not isinstance(seconds, Real):
+    elif not isinstance(seconds, Number):
         try:
             refuse_odd_flags(wait=wait)
         except ValueError:

@@ -3,6 +3,7 @@
 import pickle
 import traceback
 from datetime import timedelta
+from decimal import Decimal
 
 import pytest
 import trio
@@ -57,6 +58,8 @@ async def test_wait_keeps_the_meaning_of_what_stands_for_true_and_false(fake, zk
         for wait in (1, -1, "yes"):
             with pytest.raises(trio.TooSlowError), trio.fail_after(3):
                 await enter(zk.lock("/a", wait=wait))
+        with pytest.raises(trio.WouldBlock, match=r"2\.5 s have passed"), trio.fail_after(5):
+            await enter(zk.lock("/a", wait=Decimal("2.5")))
         async with zk.read_lock("/a") as reading:
             with pytest.raises(trio.WouldBlock, match=r"0\.5 s have passed"):
                 await enter(reading.upgrade(wait=0.5))
