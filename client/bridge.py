@@ -30,6 +30,7 @@ from coord.client import Answer, Held, Lease, standstill
 from coord.client.askers import ASKER, Asker
 from coord.client.ending import PROCESS, THREAD_NAME
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
+from coord.client.forks import FORGETTERS, notice_fork
 from coord.client.logs import LibraryLog
 from coord.client.watches import Iteration
 from coord.clock import steady_trio
@@ -211,6 +212,7 @@ _thread: TrioThread | None = None
 def trio_thread() -> TrioThread:
     """Return the thread of this process."""
     global _thread
+    notice_fork()
     if _thread is None:
         with _beginning:
             if _thread is None:
@@ -223,8 +225,7 @@ def _forget() -> None:
     _thread, _beginning = None, threading.Lock()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget)
+FORGETTERS.append(_forget)
 
 
 @define(eq=False)

@@ -29,6 +29,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from coord.client.errors import ClientClosed, LockLost
+from coord.client.forks import FORGETTERS, notice_fork
 from coord.client.session_loop import SessionLoop
 from coord.clock import monotonic
 from coord.wire.connection import ClientConnection
@@ -81,6 +82,7 @@ class Residents:
     @contextmanager
     def housing(self, loop: SessionLoop) -> Iterator[None]:
         """Know of a client while it runs."""
+        notice_fork()
         if not self._is_watched:
             self._is_watched = True
             _watch_worker()
@@ -110,12 +112,14 @@ class Residents:
 
     def end_process(self) -> None:
         """Take all three steps."""
+        notice_fork()
         self._paused_until = monotonic() + PAUSE_SECONDS
         self.end_clients()
         _farewells.extend(filter(None, map(_prepare_farewell, self._clients.copy())))
 
     def end_worker(self, **_signal: object) -> None:
         """End the clients of a worker, unless a thread that Python will wait for may use them."""
+        notice_fork()
         if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
             self.end_clients()
             for loop in self._clients.copy():
@@ -235,5 +239,4 @@ def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
 
 
 atexit.register(PROCESS.end_process)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=PROCESS.forget)
+FORGETTERS.append(PROCESS.forget)

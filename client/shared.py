@@ -3,7 +3,6 @@
 `client.ending` closes it at the end of the process.
 """
 
-import os
 import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -19,6 +18,7 @@ from coord.client import Away, Client, ClientConfig, connect, ending
 from coord.client.bridge import TrioThread, trio_thread
 from coord.client.client import running
 from coord.client.config import Overrides
+from coord.client.forks import FORGETTERS, notice_fork
 from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
 
@@ -97,6 +97,7 @@ class Sharing:
 
     @property
     def _target(self) -> Client:
+        notice_fork()
         return (self._opened or self._open())[1]
 
     def _open(self) -> tuple[ThreadScope, Client]:
@@ -183,5 +184,4 @@ def _forget_all() -> None:
 
 
 ending.CLOSERS.append(_close_all)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_all)
+FORGETTERS.append(_forget_all)

@@ -47,6 +47,30 @@ next(generated := generate())  # Python ends it when no other thread is left
 """
 """Ends while a thread of it holds, or follows, something."""
 
+WITHOUT_HOOKS = """
+import ctypes, os, sys, time
+from coord import client
+
+zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+parent = zk.session.id
+zk.create("/parent", ephemeral=True)
+for is_used in (False, True):
+    time.sleep(0.2)  # no other thread may be waiting for the GIL, which this fork does not renew
+    if not (child := ctypes.PyDLL(None).fork()):
+        if is_used:
+            with zk.lock("/child"):
+                print(zk.session.id != parent, end=" ", flush=True)
+        sys.exit()
+    os.waitpid(child, 0)
+zk.sync()
+print(zk.session.id == parent, zk.exists("/parent") is not None)
+"""
+"""Forks as uWSGI does."""
+
+
+def test_a_fork_without_pythons_hooks_has_its_own_session_and_spares_its_parents(coord):
+    assert run_python("-c", WITHOUT_HOOKS, COORD_HOSTS=coord.hosts) == "True True True\n"
+
 
 def test_each_process_has_a_session_of_its_own_and_leaves_nothing(coord):
     quiet = "-Wignore:This process:DeprecationWarning"  # Python's own, of a fork with threads
