@@ -106,7 +106,7 @@ class Residents:
             self.ended_by = threading.current_thread()
             if self._clients:
                 threading.excepthook = partial(_hush, threading.excepthook)
-            self._await_bodies(sum(map(self._tell, self._clients.copy().items())))
+            self._in_each_client(self._end_bodies)
             for close in CLOSERS:
                 close()
 
@@ -122,19 +122,26 @@ class Residents:
         notice_fork()
         if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
             self.end_clients()
-            for loop in self._clients.copy():
-                loop.is_ending = True
-                is_free = loop.session is not None and not loop.session.holds
-                if is_free and (farewell := _prepare_farewell(loop)) is not None:
-                    farewell.send()
+            self._in_each_client(self._close_if_free)
 
-    def _tell(self, client: tuple[SessionLoop, tuple[Any, threading.Thread]]) -> bool:
-        loop, (token, thread) = client
-        if thread is not self.ended_by:
-            with suppress(trio.RunFinishedError):
-                token.run_sync_soon(trio.lowlevel.spawn_system_task, self._end_bodies, loop, thread)
-                return True
-        return False
+    def _in_each_client(self, step: Callable[[SessionLoop, threading.Thread], Any]) -> None:
+        """Run a step as a task beside each client, and wait for the news of its end."""
+        clients = 0
+        for loop, (token, thread) in self._clients.copy().items():
+            if thread is not self.ended_by:
+                with suppress(trio.RunFinishedError):
+                    token.run_sync_soon(trio.lowlevel.spawn_system_task, step, loop, thread)
+                    clients += 1
+        self._await_bodies(clients)
+
+    async def _close_if_free(self, loop: SessionLoop, _own: threading.Thread) -> None:
+        # Not by a farewell: the client still runs, and would take its session back from that.
+        loop.is_ending = True
+        try:
+            if loop.session is not None and not loop.session.holds:
+                await loop.close(trio.lowlevel.checkpoint)
+        finally:
+            self.news.put(set())
 
     async def _end_bodies(self, loop: SessionLoop, own: threading.Thread) -> None:
         if own.name != THREAD_NAME:  # whose clients later `atexit` handlers may use

@@ -99,7 +99,7 @@ def wait():
         has_begun.set()
         time.sleep(60)
 
-for work in (wait, hold):
+for work in (*[wait] * 10, hold):
     (child := multiprocessing.get_context("fork").Process(target=start, args=(work,))).start()
     child.join()
 with client.blocking.connect(HOSTS) as zk:
