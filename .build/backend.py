@@ -38,6 +38,7 @@ BUILDING = {"bdist_wheel", "editable_wheel"}
 # What compiling needs: mypyc, and the packages whose types the compiled modules use.
 COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5", "trio>=0.27"]
 ALIAS = Path(".build/_coord_alias.py")
+STUBS = ".build/stub.py"  # writes client/*.pyi, which setuptools takes along
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
 COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/server.py
 REASON = Path("coord/not_compiled.txt")  # read by both, too
@@ -55,6 +56,7 @@ class Backend(_BuildMetaBackend):
         if "editable_wheel" in sys.argv:
             remove_compiled()
         record_commit()
+        subprocess.run([sys.executable, STUBS], check=True)
         compiled, Sources.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
         setup(
             packages=packages(),

@@ -37,6 +37,7 @@ def project(tmp_path):
     pytest.importorskip("setuptools", minversion="77")
     (tmp_path / "coord").mkdir()
     shutil.copytree(ROOT / ".build", tmp_path / ".build")
+    (tmp_path / ".build" / "stub.py").write_text("")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     for name in ("__init__", "one", "two"):
         (tmp_path / "coord" / f"{name}.py").write_text(f'"""{name}."""\nNAME: str = "{name}"\n')

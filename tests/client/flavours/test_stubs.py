@@ -7,6 +7,8 @@ import os
 import re
 import shutil
 import sys
+import tarfile
+import zipfile
 from importlib import import_module
 from pathlib import Path
 
@@ -176,3 +178,24 @@ def test_a_checkout_writes_stubs_that_are_missing_or_stale_or_says_that_it_canno
     assert "may see outdated types of the client: run python" in said_by_import(
         checkout, "blocking"
     )
+
+
+def test_each_kind_of_build_makes_the_stubs(checkout):
+    def build(hook, folder):
+        for each in (folder / "client").glob("*.pyi"):
+            each.unlink()
+        code = f"import backend; print(backend.build_{hook}('made'))"
+        done = run(sys.executable, "-Pc", code, folder=folder, PYTHONPATH=".build", COORD_PURE="1")
+        assert done.returncode == 0, done.stderr
+        return folder / "made" / done.stdout.splitlines()[-1]
+
+    pytest.importorskip("setuptools", minversion="77")
+    shutil.copy(ROOT / "pyproject.toml", checkout)
+    build("editable", checkout)
+    assert len(list((checkout / "client").glob("*.pyi"))) == 2
+    with tarfile.open(build("sdist", checkout)) as archive:
+        archive.extractall(checkout / "unpacked", filter="data")
+    with zipfile.ZipFile(build("wheel", *(checkout / "unpacked").iterdir())) as wheel:
+        assert "coord/client/py.typed" in wheel.namelist()
+        assert wheel.read("coord/client/asyncio.pyi").decode() == stub.Stub().text()
+        assert wheel.read("coord/client/blocking.pyi").decode() == stub.StubForThreads().text()
