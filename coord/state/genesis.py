@@ -57,7 +57,7 @@ FIFTH_RULES: Final = 5
 WRITTEN_AHEAD: Final = 7
 """That since which replicas write their logs ahead."""
 EIGHTH_RULES: Final = 8
-"""The format level of the rules that came after the second release."""
+"""That since which replicas answer pings, passwords have an algorithm, and entries a budget."""
 _DIGEST: Final = "digest"
 
 

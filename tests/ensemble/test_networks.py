@@ -14,7 +14,7 @@ from tests.ensemble.upgrade import has
 
 ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
 """A network and mounts of its own; all processes end with the first one."""
-AT_ONCE = 6
+AT_ONCE = 3
 """The cases wait most of the time."""
 
 

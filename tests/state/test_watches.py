@@ -130,7 +130,7 @@ def test_watches_take_about_what_they_count_for_also_when_most_have_gone():
         assert tracemalloc.get_traced_memory()[0] < 1.1 * table.spent_bytes
         for number in range(29_000):
             table.trigger(DELETED, b"/services/instance-%08d" % number)
-        assert tracemalloc.get_traced_memory()[0] < table.spent_bytes + (1 << 20)
+        assert tracemalloc.get_traced_memory()[0] < table.spent_bytes + (3 << 19)  # the shards
     finally:
         tracemalloc.stop()
 
