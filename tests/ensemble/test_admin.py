@@ -131,7 +131,7 @@ def test_watches_sizes_digests_and_resets_are_told_as_by_zookeeper(kind, tmp_pat
         assert min(map(ensemble.told("dirs").get, ("datadir_size", "logdir_size"))) > 0
         for word, form in {
             "wchc": rf"0x{session:x}\n\t/a\n\t/b\n\n",
-            "wchp": rf"/a\n\t0x{session:x}\n/b\n\t0x{session:x}\n\n",
+            "wchp": rf"/([ab])\n\t0x{session:x}\n/(?!\1)[ab]\n\t0x{session:x}\n\n",  # any order
             "hash": rf"80: {digest['digest']}\n",
             "dirs": r"datadir_size: \d+\nlogdir_size: \d+\n",
             "crst": r"Connection stats reset\.\n",
