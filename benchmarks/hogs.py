@@ -61,10 +61,10 @@ def fill(client: Probe, parent: str, count: int, flags: int = 0) -> None:
     pipe(client, ((f.MULTI, body) for body in multis), 8)
 
 
-def nest(client: Probe, top: str, levels: int) -> str:
+def nest(client: Probe, top: str, levels: int, name: str = "a") -> str:
     """Create so many levels; return the deepest."""
-    pipe(client, (creating(top + "/a" * level) for level in range(levels)), 100)
-    return top + "/a" * (levels - 1)
+    pipe(client, (creating(top + f"/{name}" * level) for level in range(levels)), 100)
+    return top + f"/{name}" * (levels - 1)
 
 
 def limit(client: Probe, path: str) -> None:
@@ -92,10 +92,13 @@ def ephemerals(trial: Trial, count: int) -> None:
 
 
 def deep_sets(trial: Trial, levels: int) -> None:
-    """The quickest of five at each depth: a ratio of such short times is mostly noise else."""
+    """The quickest of five at each depth: a ratio of such short times is mostly noise else.
+
+    Both paths have about as many bytes, so that the ratio tells of the depth alone.
+    """
     client, took_s = trial.client(), []
-    for top, depth in (("/shallow", 10), ("/deep", levels)):
-        body = f.text(nest(client, top, depth)) + f.buffer(b"y") + f.int32(-1)
+    for top, depth, name in (("/shallow", 10, "a" * (2 * levels // 9)), ("/deep", levels, "a")):
+        body = f.text(nest(client, top, depth, name)) + f.buffer(b"y") + f.int32(-1)
         limit(client, top)
         with trial.measured():
             sets = partial(pipe, client, [(f.SET_DATA, body)] * 1000)
