@@ -97,7 +97,7 @@ def deep_sets(trial: Trial, levels: int) -> None:
     Both paths have about as many bytes, so that the ratio tells of the depth alone.
     """
     client, took_s = trial.client(), []
-    for top, depth, name in (("/shallow", 10, "a" * (2 * levels // 9)), ("/deep", levels, "a")):
+    for top, depth, name in (("/shallow", 10, "a" * (1 + 2 * levels // 9)), ("/deep", levels, "a")):
         body = f.text(nest(client, top, depth, name)) + f.buffer(b"y") + f.int32(-1)
         limit(client, top)
         with trial.measured():

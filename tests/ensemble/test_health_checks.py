@@ -39,7 +39,10 @@ def configuration(port, stats):
 
 
 async def codes(stats):
-    """The status of HTTP that each check got last; nothing while HAProxy starts."""
+    """The status of HTTP that each check got last; nothing while HAProxy starts.
+
+    It is "" before a check has run, and "0" while one is under way.
+    """
     try:
         stream = await trio.open_unix_socket(stats)
     except OSError:
@@ -60,7 +63,7 @@ async def test_each_form_of_haproxys_check_gets_the_status_of_its_page(nursery, 
     file.write_text(configuration(sock.getsockname()[1], stats))
     with Background(["haproxy", "-db", "-f", file], stderr=subprocess.DEVNULL) as haproxy:
         with trio.fail_after(PATIENCE_S):
-            while not (found := await codes(stats)) or not all(found):
+            while not (found := await codes(stats)) or {"", "0"} & {*found}:
                 assert haproxy.poll() is None
                 await trio.sleep(0.05)
         haproxy.terminate()
