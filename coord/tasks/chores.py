@@ -10,9 +10,9 @@ from typing import Final
 Chore = Callable[[], float]
 """Does its work, and returns after how many seconds to do it again."""
 
-IDLE_TIMES: Final = 8
+IDLE_TIMES: Final = 16
 """An idle replica waits so many times as long: little changes there."""
-IDLE_MS_MAX: Final = 2000
+IDLE_MS_MAX: Final = 4000
 """But it stretches no wait beyond this."""
 
 

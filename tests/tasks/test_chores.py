@@ -15,9 +15,9 @@ def times_done(wait_s, is_idle):
 
 
 @pytest.mark.parametrize(
-    ("wait_s", "busy_ms", "idle_ms"), [(0.05, 100, 400), (1.0, 1000, 2000), (3.0, 3000, 3000)]
+    ("wait_s", "busy_ms", "idle_ms"), [(0.05, 100, 800), (1.0, 1000, 4000), (4.5, 4500, 4500)]
 )
-def test_an_idle_replica_stretches_short_waits_up_to_two_seconds(wait_s, busy_ms, idle_ms):
+def test_an_idle_replica_stretches_short_waits_up_to_four_seconds(wait_s, busy_ms, idle_ms):
     assert times_done(wait_s, lambda _now_ms: False) == list(range(0, 5000, busy_ms))
     assert times_done(wait_s, lambda _now_ms: True) == list(range(0, 5000, idle_ms))
 
