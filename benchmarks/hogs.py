@@ -111,7 +111,8 @@ def deep_creates(trial: Trial, levels: int) -> None:
     client = trial.client()
     bottom = nest(client, "/nested", levels)
     with trial.measured():
-        pipe(client, (creating(f"{bottom}/{number}") for number in range(1000)))
+        creates = (creating(f"{bottom}/{number}") for number in range(1000))
+        pipe(client, creates, 1 + 3_000_000 // levels)  # more, and replies would pile up unread
 
 
 def quota(trial: Trial, count: int) -> None:
