@@ -9,7 +9,7 @@ import trio
 
 from coord import client
 from coord.client.administration import alter
-from coord.state.permissions import digest_id
+from coord.state.passwords import digest_id
 from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
 from tests.ensemble.processes import PATIENCE_S, wait_for
 from tests.ensemble.servers import CoordEnsemble

@@ -8,7 +8,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 from kazoo.security import make_acl, make_digest_acl
 
-from coord.state.permissions import digest_id
+from coord.state.passwords import digest_id
 from tests.ensemble.changing import SUPER
 from tests.ensemble.commands import start_coord
 from tests.ensemble.processes import PATIENCE_S

@@ -44,11 +44,15 @@ def names_in(statements: list[ast.stmt], platform: str) -> Iterator[str]:
                 yield name
             case ast.ImportFrom(names=names):
                 yield from (each.name for each in names if each.asname)
+            case _:
+                pass
 
 
 def lacking(platform: str) -> dict[str, list[str] | None]:
     """By module: the names that Linux has and that system has not; None: the whole module."""
-    typeshed = Path(find_spec("mypy").origin).parent / "typeshed/stdlib"
+    spec = find_spec("mypy")
+    assert spec is not None, "mypy brings the stubs"
+    typeshed = Path(str(spec.origin)).parent / "typeshed/stdlib"
     found = {}
     for module, stub in STUBS.items():
         statements = ast.parse((typeshed / f"{stub}.pyi").read_text(encoding="utf-8")).body
@@ -67,7 +71,7 @@ def environment_like(system: str, folder: Path) -> dict[str, str]:
 
 def is_like_windows() -> bool:
     told = Path(os.environ[LIKE], "lacking.json").read_text() if LIKE in os.environ else "{}"
-    return json.loads(told).get("system") == "win32"
+    return bool(json.loads(told).get("system") == "win32")
 
 
 def python_path(*, is_replica: bool = False) -> str:
