@@ -1,0 +1,141 @@
+"""Lists the public surface of the coord that is installed, one line for each part of it.
+
+A release adds its lines to released.txt, which test_released.py holds against every later version:
+
+    PYTHONPATH=.build .venv/bin/python -m tests.gates.surface >> tests/gates/released.txt
+"""
+
+import enum
+import inspect
+import pkgutil
+import re
+from importlib import import_module
+
+import attrs
+import click
+from documentation import MACHINERY
+
+EXPORTING = (
+    "coord.client",
+    "coord.client.testing",
+    "coord.client.blocking",
+    "coord.client.asyncio",
+    "coord.quorums",
+    "coord.quorums.planning",
+)
+"""Their `__all__` is public, with members and signatures."""
+DOCUMENTED = {
+    "coord.client.operations": ("Operations",),
+    "coord.client.watches": ("Iteration",),
+    "coord.client.tracing": ("OpenTelemetryInstrument",),
+    "coord.client.testing.pytest_plugin": ("servers",),
+    "coord.config": ("Config", "ConfigError", "ReplicaConfig", "load", "structure"),
+    "coord.server": ("StartError", "StopError", "run"),
+}
+"""Public too, though in no `__all__`."""
+MADE_BY_USERS = {"Fence", "CountingInstrument", "LogInstrument", "OpenTelemetryInstrument"}
+"""The constructors of these classes are public, like those of errors and plain records."""
+BY_KEYWORD = {"Config"}
+"""Its parameters are the keys of a file: their order is not public."""
+PROTOCOLS = {"__aenter__", "__enter__", "__aiter__", "__iter__", "__len__", "__contains__"}
+PROTOCOLS |= {"__getitem__", "__call__", "__await__"}
+
+
+def parameters(function):
+    """Return a signature as words without annotations: `path`, `*`, `wait=True`, `**more`."""
+    words = []
+    for each in inspect.signature(function).parameters.values():
+        stars = {each.VAR_POSITIONAL: "*", each.VAR_KEYWORD: "**"}.get(each.kind, "")
+        if each.kind == each.KEYWORD_ONLY and not any(word[0] == "*" for word in words):
+            words.append("*")
+        is_plain = type(each.default) in (int, float, bool, str, bytes, type(None))
+        shown = repr(each.default) if is_plain and " " not in repr(each.default) else ""
+        words.append(stars + each.name + ("" if each.default is each.empty else f"={shown}"))
+    return words
+
+
+def described(name, found):
+    """Return a name, with the parameters if it names a function or a class that users make."""
+    is_record = attrs.has(found) if isinstance(found, type) else False
+    if is_record and any(each.name.startswith("_") for each in attrs.fields(found)):
+        return name
+    is_made = is_record or name in MADE_BY_USERS
+    is_error = isinstance(found, type) and issubclass(found, Exception)
+    if is_error and inspect.isfunction(found.__init__):
+        is_made = True
+    if is_made or inspect.isfunction(found) or inspect.ismethod(found):
+        words = [word for word in parameters(found) if word != "self"]
+        if name in BY_KEYWORD:
+            words = ["*", *(word for word in words if word != "*")]
+        return f"{name}({','.join(words)})"
+    return name
+
+
+def members(cls):
+    """Return the public members that a class has from coord, as words."""
+    if issubclass(cls, enum.Enum):
+        return list(cls.__members__)
+    ours = [each for each in cls.__mro__ if each.__module__.startswith(("coord.", "client."))]
+    names = {name for each in ours for name in vars(each) if name[0] != "_" or name in PROTOCOLS}
+    names -= {name for each in ours for name in MACHINERY.get(each.__name__, "").split()}
+    return [described(name, getattr(cls, name)) for name in sorted(names)]
+
+
+def names():
+    """Yield `python MODULE WORD...`, and `python MODULE:CLASS WORD...` for the members."""
+    listed = {each: import_module(each).__all__ for each in EXPORTING} | DOCUMENTED
+    for module, exported in listed.items():
+        for name in (each for each in exported if hasattr(import_module(module), each)):
+            found = getattr(import_module(module), name)
+            yield "python", module, described(name, found)
+            home = getattr(found, "__module__", "")
+            if home.startswith(("coord.client.", "client.")) and isinstance(found, type):
+                yield "python", home, name  # imports and pickles name a class by its module
+            if isinstance(found, type):
+                yield from (("python", f"{module}:{name}", word) for word in members(found))
+    for each in pkgutil.iter_modules(import_module("coord.wire").__path__, "coord.wire."):
+        for name, found in vars(import_module(each.name)).items():
+            if name[0] != "_" and getattr(found, "__module__", "") == each.name:
+                yield "python", each.name, name
+
+
+def commands(command=None, path="coord"):
+    """Yield `command coord/member/add --option...`, with the variables that options read."""
+    command = command or import_module("coord.cli.main").main
+    context = click.Context(command)
+    for each in command.get_params(context):
+        if isinstance(each, click.Option):
+            variables = [each.envvar] if isinstance(each.envvar, str) else each.envvar or []
+            for word in (*each.opts, *each.secondary_opts, *variables):
+                yield "command", path, word
+    if isinstance(command, click.Group):
+        for name in command.list_commands(context):
+            yield from commands(command.get_command(context, name), f"{path}/{name}")
+
+
+def shell_commands():
+    for name in import_module("coord.cli.shell.table").COMMANDS:
+        yield "command", "shell", name
+
+
+def metrics():
+    """Yield what the leader of three replicas tells in `/metrics` and in `mntr`."""
+    ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
+    status = import_module("coord.status.status").status_of(ensemble[ensemble.leader].replica)
+    text = import_module("coord.status.admin_pages").page("/metrics", status).body.decode()
+    for name in re.findall(r"^# TYPE (\w+)", text, re.MULTILINE):
+        yield "metric", "prometheus", name
+    for name, _value in import_module("coord.status.four_letter_words").figures(status):
+        yield "metric", "mntr", re.sub(r"\d+", "N", name)
+
+
+def lines(parts):
+    """Join the words of one kind and place into one line."""
+    joined = {}
+    for kind, place, word in parts:
+        joined.setdefault(f"{kind} {place}", {})[word] = None
+    return [f"{head} {' '.join(words)}" for head, words in joined.items()]
+
+
+if __name__ == "__main__":
+    print(*lines([*names(), *commands(), *shell_commands(), *metrics()]), sep="\n")
