@@ -1,0 +1,265 @@
+"""Runs an episode twice on one object, and finds the state that the episode leaves behind.
+
+An episode ends where it began: a link breaks and comes back, a session opens and closes.
+
+    def break_and_return(links):
+        links.connect(2)
+        links.send(2, b"hello")
+        links.lose(2)
+        return links.take_events()
+
+    twice(Links(), break_and_return, may_differ={"Peer.sent_count": "a counter for mntr"})
+    await twice_async(client, lock_and_unlock, may_grow={"_ensemble": "the test's servers"})
+
+The checks:
+
+1. After each run, every field equals that of the new object. The new object is the subject before
+   the first run, unless the test passes `new=`. The walk finds the fields by itself, at any depth.
+2. Both runs return equal results.
+3. No container grows from the first run to the second, not even in a field that may differ.
+
+`may_differ` exempts fields from check 1: counters, clocks, indexes. `may_grow` exempts them from
+check 3 too: a log, or the world around the subject. Both map a name to the reason. A name is
+`field`, `Class.field` or the end of a path without its subscripts (`peers.unsent`). A name that
+matches no field fails the test.
+
+A failure shows the path: `links.peers[2].unsent: 3 items, new: 0`.
+"""
+
+import gc
+import itertools
+import weakref
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
+from enum import Enum
+from functools import partial
+from pathlib import PurePath
+from types import (
+    BuiltinFunctionType,
+    FunctionType,
+    MemberDescriptorType,
+    MethodType,
+    SimpleNamespace,
+)
+from typing import Any, TypeVar
+
+Subject = TypeVar("Subject")
+Result = TypeVar("Result")
+Reasons = Mapping[str, str]
+
+OUR_PACKAGES = {"coord", "tests", "benchmarks", "__main__"}
+PLAIN = (type(None), int, float, str, bytes, Enum, PurePath, range, itertools.count)
+NO_FIELDS: Reasons = {}
+NOT_SET = "(not set)"
+PROBES = ("is_set", "locked", "qsize", "done", "closed", "value", "cancel_called", "statistics")
+"""What an object of another package (a lock, an event, a channel) tells about its state."""
+
+
+class FieldCopy:
+    """A copy of one value: its text, its size if it is a container, and the copies of its parts."""
+
+    def __init__(self, value: object) -> None:
+        self.classes = [cls.__name__ for cls in type(value).__mro__]
+        self.text = _text(value)
+        items = _items(value)
+        sized = value if isinstance(value, bytearray) else items
+        self.size = None if sized is None else len(sized)
+        self.parts: dict[str, Any] = (items or {}) | _fields(value)
+
+
+def _is_ours(value: object) -> bool:
+    return type(value).__module__.partition(".")[0] in OUR_PACKAGES
+
+
+def _text(value: object) -> str:
+    if isinstance(value, (*PLAIN, bytearray)):
+        return repr(value)
+    if isinstance(value, memoryview):
+        return "memoryview" if "released" in repr(value) else repr(bytes(value))
+    is_named = isinstance(value, type | FunctionType | MethodType | BuiltinFunctionType)
+    return value.__qualname__ if is_named else type(value).__name__
+
+
+def _items(value: Any) -> dict[str, object] | None:
+    """The items of a container, by subscript."""
+    if _is_ours(value) and not isinstance(value, dict | list | tuple | set | deque):
+        return None  # its fields hold the items
+    if isinstance(value, Mapping):
+        return {_subscript(key, at): item for at, (key, item) in enumerate(list(value.items()))}
+    if isinstance(value, Set | weakref.WeakSet):
+        return {_subscript(key, at): key for at, key in enumerate(sorted(value, key=_text))}
+    if isinstance(value, list | tuple | deque):
+        return {f"[{at}]": item for at, item in enumerate(_sorted_if_heap(value))}
+    return None
+
+
+def _subscript(key: object, position: int) -> str:
+    parts = key if isinstance(key, tuple) else (key,)
+    return f"[{key!r}]" if all(isinstance(x, PLAIN) for x in parts) else f"[#{position}]"
+
+
+def _sorted_if_heap(items: Any) -> list[object]:
+    """Two heaps with the same entries may store them in different orders."""
+    try:
+        if isinstance(items, list) and all(
+            isinstance(item, tuple) and not item < items[max(at - 1, 0) // 2]
+            for at, item in enumerate(items)
+        ):
+            return sorted(items)
+    except TypeError:
+        pass
+    return list(items)
+
+
+def _fields(value: Any) -> dict[str, object]:
+    if isinstance(value, (*PLAIN, type)):
+        return {}
+    if isinstance(value, MethodType):
+        return {".__self__": value.__self__}
+    if isinstance(value, partial):
+        return {".func": value.func, ".args": value.args, ".keywords": value.keywords}
+    if isinstance(value, weakref.ref):
+        return {".target": value()}
+    if not (_is_ours(value) or isinstance(value, SimpleNamespace) or _is_statistics(value)):
+        probed = {name: getattr(value, name) for name in PROBES if hasattr(type(value), name)}
+        return {f".{name}": x() if callable(x) else x for name, x in probed.items()}
+    names = list(getattr(value, "__dict__", ()))
+    for cls in type(value).__mro__:
+        names += [name for name, x in vars(cls).items() if isinstance(x, MemberDescriptorType)]
+        names += vars(cls).get("__mypyc_attrs__", ())
+    return {f".{name}": getattr(value, name) for name in names if hasattr(value, name)}
+
+
+def _is_statistics(value: object) -> bool:
+    return type(value).__name__.endswith("Statistics")  # Trio's
+
+
+def copy_fields(subject: object) -> FieldCopy:
+    """Copy everything that the subject reaches; cycles stay cycles."""
+    gc.collect()  # for weak references
+    copies = {id(subject): (subject, FieldCopy(subject))}  # holding a value keeps its id unique
+    pending = [copies[id(subject)][1]]
+    while pending:
+        parts = pending.pop().parts
+        for step, value in parts.items():
+            if id(value) not in copies:
+                copies[id(value)] = (value, FieldCopy(value))
+                pending.append(copies[id(value)][1])
+            parts[step] = copies[id(value)][1]
+    return copies[id(subject)][1]
+
+
+class EpisodeCheck:
+    """Compares the copies that are taken around the two runs."""
+
+    def __init__(self, new: object, may_differ: Reasons, may_grow: Reasons) -> None:
+        assert all([*may_differ.values(), *may_grow.values()]), "each name needs a reason"
+        self._root = type(new).__name__.lower()
+        self._new = copy_fields(new)
+        self._may_grow = set(may_grow)
+        self._exempt = {*may_differ, *may_grow}
+        self._matched: set[str] = set()
+        self._runs: list[tuple[FieldCopy, object]] = []
+
+    def after_run(self, subject: object, result: object) -> None:
+        """Check what a run has left."""
+        __tracebackhide__ = True
+        left = copy_fields(subject)
+        self._runs.append((left, result))
+        problems = [
+            f"{path}: {difference}"
+            for path, now, new in self._pairs(left, self._new, self._exempt)
+            if (difference := _difference(now, new))
+        ]
+        if len(self._runs) == 2:
+            problems += self._compare_runs()
+        assert not problems, "\n".join([f"after run {len(self._runs)}:", *problems[:40]])
+
+    def _compare_runs(self) -> Iterator[str]:
+        (first, first_result), (second, second_result) = self._runs
+        if second_result != first_result:
+            yield f"the result: {second_result!r}, after run 1: {first_result!r}"
+        for path, now, before in self._pairs(second, first, self._may_grow):
+            if (now.size or 0) > (before.size or 0):
+                yield f"{path}: grows to {now.size} items, after run 1: {before.size}"
+        for name in sorted(self._exempt - self._matched):
+            yield f"{name!r} matches no field"
+
+    def _pairs(
+        self, one: FieldCopy, other: FieldCopy, skipped: Collection[str]
+    ) -> Iterator[tuple[str, FieldCopy, FieldCopy]]:
+        """Walk two copies side by side, shortest paths first, but not into the skipped fields."""
+        pending = deque([(self._root, f".{self._root}", one, other)])
+        seen = set()
+        while pending:
+            path, dotted, one, other = pending.popleft()
+            if one.parts and (one, other) in seen:
+                continue
+            seen.add((one, other))
+            yield path, one, other
+            for step, part, counterpart in _counterparts(one, other):
+                inner = dotted + step if step[0] == "." else dotted
+                names = self._names(inner, one.classes, step) if step[0] == "." else set()
+                self._matched |= names
+                if names.isdisjoint(skipped):
+                    pending.append((path + step, inner, part, counterpart))
+
+    def _names(self, dotted: str, classes: list[str], step: str) -> set[str]:
+        by_class = self._exempt & {name + step for name in classes}
+        return by_class | {name for name in self._exempt if dotted.endswith(f".{name}")}
+
+
+def _counterparts(one: FieldCopy, other: FieldCopy) -> Iterator[tuple[str, FieldCopy, FieldCopy]]:
+    """Pair parts by name. Items under new keys, such as session ids, pair up in their order."""
+    spare = (x for step, x in other.parts.items() if step[0] == "[" and step not in one.parts)
+    for step, part in one.parts.items():
+        if step in other.parts:
+            yield step, part, other.parts[step]
+        elif step[0] == "[":
+            yield from ((step, part, x) for x in itertools.islice(spare, 1))
+        elif one.text == other.text:
+            yield step, part, FieldCopy(NOT_SET)
+    if one.text == other.text:
+        lost = [step for step in other.parts if step[0] == "." and step not in one.parts]
+        yield from ((step, FieldCopy(NOT_SET), other.parts[step]) for step in lost)
+
+
+def _difference(now: FieldCopy, new: FieldCopy) -> str:
+    if now.size != new.size and None not in (now.size, new.size):
+        return f"{now.size} items, new: {new.size}"
+    if now.text != new.text and {now.text, new.text} != {"0", "0.0"}:
+        return f"{now.text:.80}, new: {new.text:.80}"
+    keys, new_keys = ({step for step in x.parts if step[0] == "["} for x in (now, new))
+    return f"has {min(keys - new_keys)}, new: {min(new_keys - keys)}" if keys != new_keys else ""
+
+
+def twice(
+    subject: Subject,
+    episode: Callable[[Subject], Result],
+    *,
+    new: object = None,
+    may_differ: Reasons = NO_FIELDS,
+    may_grow: Reasons = NO_FIELDS,
+) -> Result:
+    """Run the episode twice with the module's checks, and return its result."""
+    __tracebackhide__ = True
+    check = EpisodeCheck(subject if new is None else new, may_differ, may_grow)
+    for _ in range(2):
+        check.after_run(subject, result := episode(subject))
+    return result
+
+
+async def twice_async(
+    subject: Subject,
+    episode: Callable[[Subject], Awaitable[Result]],
+    *,
+    new: object = None,
+    may_differ: Reasons = NO_FIELDS,
+    may_grow: Reasons = NO_FIELDS,
+) -> Result:
+    """Like `twice`. The episode itself waits until the subject's tasks are idle."""
+    __tracebackhide__ = True
+    check = EpisodeCheck(subject if new is None else new, may_differ, may_grow)
+    for _ in range(2):
+        check.after_run(subject, result := await episode(subject))
+    return result
