@@ -1,0 +1,53 @@
+"""The verdicts of `python -m tests.faults`, in a small project of its own."""
+
+import shutil
+import sys
+
+from tests.ensemble.commands import run
+from tests.faults.catalog import FOLDER
+
+MODULE = "LIMIT = 3\nUNUSED = 1\ndef fits(size):\n    return size <= LIMIT\n"
+TESTS = """
+import subprocess, sys
+def test_small():
+    from coord.limits import fits
+    assert fits(1)
+def test_child():
+    program = "from coord.limits import fits; assert fits(3)"
+    subprocess.run([sys.executable, "-c", program], cwd="/", check=True)
+def test_broken():
+    assert False
+"""
+FAULTS = [
+    ("<=", "< ", "tests/test_limits.py", "found"),
+    ("UNUSED = 1", "UNUSED = 2", "tests/test_limits.py::test_child", "SURVIVED"),
+    ("return size", "while size: size", "tests/test_limits.py::test_small", "found"),
+    ("UNUSED = 1", "1 / 0", "tests/test_limits.py::test_small", "ERROR"),
+    ("LIMIT", "MOST", "tests/test_limits.py::test_small", "ERROR"),
+    ("= 3", "= 4", "tests/test_limits.py::test_broken", "ERROR"),
+]
+
+
+def test_only_a_test_that_fails_because_of_the_fault_finds_it(tmp_path):
+    shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=shutil.ignore_patterns("*.toml"))
+    tables = [
+        f"[[fault]]\nmodule = 'coord/limits.py'\nwhat = ''\nold = {old!r}\nnew = {new!r}\n"
+        f"test = {test!r}\n"
+        for old, new, test, _ in FAULTS
+    ]
+    files = {
+        "coord/__init__.py": "",
+        "coord/limits.py": MODULE,
+        "tests/__init__.py": "",
+        "tests/test_limits.py": TESTS,
+        "tests/faults/limits.toml": "".join(tables),
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    done = run(sys.executable, "-m", "tests.faults", "--seconds=5", folder=tmp_path, PYTHONPATH="")
+    verdicts = [line.split()[0] for line in done.stdout.splitlines()[:-1:2]]
+    assert (verdicts, done.returncode) == ([fault[3] for fault in FAULTS], 1), done
+    assert (tmp_path / "coord/limits.py").read_text() == MODULE
+    tables[0] = tables[0].replace("'tests/test_limits.py'", '"tests/test_limits.py::test_child"')
+    assert (tmp_path / "tests/faults/limits.toml").read_text() == "".join(tables)
