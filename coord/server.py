@@ -36,7 +36,7 @@ from coord.replica.replica import Replica
 from coord.replica.resets import reset_for
 from coord.replica.sessions import StateDiffersError
 from coord.sasl import logins
-from coord.state.genesis import FORMAT_LEVEL, WRITTEN_AHEAD, NewerReleaseError, Settings
+from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.status.event_log import Level, Line
 from coord.status.four_letter_words import answer, refusal
@@ -237,7 +237,7 @@ class Server:
             await trio.sleep(wait_s)
             wait_s = min(2 * wait_s, 10)
             level = self.replica.machine.settings.format_level
-            if self.replica.applied.index and level >= WRITTEN_AHEAD:
+            if self.replica.applied.index and level >= SEVENTH_RULES:
                 with suppress(StorageError):  # a full disk can do without, too
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return

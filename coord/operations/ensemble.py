@@ -7,7 +7,7 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.operations.reconfiguration import is_readable, usual_election_port
-from coord.state.genesis import CONFIG_PATH, Settings
+from coord.state.genesis import CONFIG_PATH, SEVENTH_RULES, Settings
 from coord.state.permissions import SUPER, masked_acl, permits
 from coord.state.record import acl_of, stat_of
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, Unimplemented
@@ -110,7 +110,7 @@ def configuration_text(configuration: Configuration, version: int, settings: Set
     ZooKeeper's own classes read it, at each connection of Curator and all that is built on it: see
     `QuorumServer.initializeWithAddressString` in server/quorum/QuorumPeer.java.
     """
-    line_of = server_line if settings.format_level >= 2 else _server_with_one_port
+    line_of = server_line if settings.format_level >= SEVENTH_RULES else _server_with_one_port
     ports = settings.election_port_of
     lines = [
         f"server.{member.id}={line_of(member, ports.get(member.id, 0))}\n"

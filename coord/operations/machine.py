@@ -29,7 +29,7 @@ from coord.operations.queries import foresee, next_slice
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, reaping
-from coord.state.genesis import FOURTH_RULES, THIRD_RULES, Settings
+from coord.state.genesis import SEVENTH_RULES, Settings
 from coord.state.permissions import READ_ACL
 from coord.state.sessions import SessionRecord, SessionTable, path_in
 from coord.state.store import Store, Table
@@ -112,7 +112,7 @@ class StateMachine:
             genesis.put_settings(tree, settings)
         before = self._view.settings.format_level
         self._view.settings = self._context.settings = genesis.settings_of(tree)
-        if before < THIRD_RULES:
+        if before < SEVENTH_RULES:
             self._context.counted = 0
             quotas.count_all(self._context)
         text = configuration_text(configuration, tree.zxid, settings)
@@ -131,7 +131,7 @@ class StateMachine:
         if not goes_on:
             context.deleted = context.counted = 0
         time_ms = batch.time_of(payload)
-        if time_ms > tree.time_ms or context.settings.format_level >= 2:
+        if time_ms > tree.time_ms or context.settings.format_level >= SEVENTH_RULES:
             tree.time_ms = time_ms
         context.audience = audience
         for bundle in batch.bundles_of(payload):
@@ -182,7 +182,7 @@ class StateMachine:
         """Raise why a session may not write, unless one replica knows it alone (rule 5)."""
         if session in self._sessions.attachments:
             raise SessionMoved
-        knows_local = self.settings.format_level >= FOURTH_RULES
+        knows_local = self.settings.format_level >= SEVENTH_RULES
         if attachment or opcode == _CLOSE_SESSION or not knows_local:
             raise SessionExpired
 
@@ -191,7 +191,7 @@ class StateMachine:
     def check(self, opcode: int, frame: bytes) -> None:
         """Raise what makes a write impossible to propose: what passes can be applied."""
         layout = _LAYOUTS.get(opcode)
-        if layout is None or (opcode == _PLACE and self.settings.format_level < THIRD_RULES):
+        if layout is None or (opcode == _PLACE and self.settings.format_level < SEVENTH_RULES):
             raise Unimplemented
         layout.end(frame, BODY_AT)
 

@@ -14,7 +14,7 @@ from coord.operations import quotas
 from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.state import record as znode
-from coord.state.genesis import QUOTA_PATH, SPECIAL_PATHS, THIRD_RULES
+from coord.state.genesis import QUOTA_PATH, SEVENTH_RULES, SPECIAL_PATHS
 from coord.state.paths import ROOT, is_name, is_path, last_slash, parent_of
 from coord.state.permissions import fixed_acl, identities_of
 from coord.state.reaping import is_reapable
@@ -187,7 +187,7 @@ def _place(
 
 def _fixed(context: Context, acl: bytes) -> bytes:
     """Return the ACL to store, as the rules in force know it."""
-    knows_sasl = context.settings.format_level >= THIRD_RULES
+    knows_sasl = context.settings.format_level >= SEVENTH_RULES
     return fixed_acl(acl, identities_of(context.identities), knows_sasl=knows_sasl)
 
 
@@ -253,7 +253,7 @@ def reap(context: Context, _needs: int, fields: Fields) -> bytes:
     path, mzxid, pzxid = fields
     record = context.tree.node(path)
     # By the newer rules the leader has judged its age, by a clock that nobody sets.
-    time_ms = context.tree.time_ms if context.settings.format_level < 2 else None
+    time_ms = context.tree.time_ms if context.settings.format_level < SEVENTH_RULES else None
     if record is not None and is_reapable(record, (mzxid, pzxid), time_ms):
         remove(context, path)
     return b""

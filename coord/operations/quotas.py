@@ -11,7 +11,7 @@ Rules
    no change of the znode: its Stat stays as it is but for the length, and nobody is told.
 3. What would go over a hard limit is refused, the same at every replica. Over a soft one it is
    done, unless a hard one stands beside it. The operator is told of both.
-4. By the rules before format level 3 all these are znodes like any other.
+4. At format level 1 all these are znodes like any other.
 5. Since format level 8 an entry looks at `Budget.counted` znodes at most. A quota over more begins
    with their number, where the tree keeps that, and with no bytes; it stands in the table
    UNCOUNTED. The leader counts in slices what was there at one moment, and proposes COUNTED with
@@ -31,7 +31,7 @@ from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.operations.slices import descend, tally, work_of
 from coord.state import record as znode
-from coord.state.genesis import EIGHTH_RULES, QUOTA_PATH, THIRD_RULES
+from coord.state.genesis import EIGHTH_RULES, QUOTA_PATH, SEVENTH_RULES
 from coord.state.rows import path_key
 from coord.state.store import Table
 from coord.state.tree import DataTree
@@ -51,7 +51,7 @@ _WORDS: Final = (("znodes", b"count", b"countHardLimit"), ("bytes", b"bytes", b"
 
 def begin(tree: DataTree, level: int) -> None:
     """Find the quotas of a tree that is opened, by the rules of this format level."""
-    if level >= THIRD_RULES and tree.node_count:
+    if level >= SEVENTH_RULES and tree.node_count:
         for path in _limited(tree):
             tree.limit(path, is_limited=True)
 
@@ -108,7 +108,7 @@ def _used(context: Context, counter: bytes) -> tuple[int, int] | None:
 
 def created(context: Context, path: bytes) -> None:
     """A znode was created below /zookeeper/quota: it may begin a quota (rules 1 and 2)."""
-    if context.settings.format_level < THIRD_RULES:
+    if context.settings.format_level < SEVENTH_RULES:
         return
     tree = context.tree
     limited, _, name = path[len(QUOTA_PATH) :].rpartition(b"/")

@@ -25,7 +25,7 @@ from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.lazy import lazy_pattern
 from coord.quorums import QuorumError, parse
-from coord.state.genesis import EIGHTH_RULES, FOURTH_RULES, Settings
+from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES, Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
@@ -192,7 +192,7 @@ def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> by
     settings = jute.decode_all(Settings, encoded)
     peer_port = int(member.peer_address.rpartition(":")[2])
     is_told = port not in (peer_port, usual_election_port(peer_port)) and 0 < port < 1 << 16
-    is_kept = is_told and settings.format_level >= FOURTH_RULES
+    is_kept = is_told and settings.format_level >= SEVENTH_RULES
     return jute.encode(settings.with_election_port(member.id, port if is_kept else None))
 
 

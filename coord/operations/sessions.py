@@ -23,7 +23,7 @@ from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.operations.nodes import remove
 from coord.operations.slices import work_of
-from coord.state.genesis import EIGHTH_RULES, FIFTH_RULES
+from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES
 from coord.state.sessions import BARRED, LOCAL_IDS, password_of, path_in
 from coord.wire.errors import SessionExpired
 
@@ -150,7 +150,7 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
 
 def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
     """Its client is about to hear that it is over: what it wrote at its own replica is too late."""
-    if context.settings.format_level >= FIFTH_RULES:
+    if context.settings.format_level >= SEVENTH_RULES:
         context.sessions.bar(session_id, timeout_ms)
         context.audience.session_attached(session_id, BARRED)
 

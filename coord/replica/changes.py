@@ -41,7 +41,7 @@ from coord.operations.reconfiguration import (
 from coord.quorums import parse
 from coord.replica.links import Links
 from coord.replica.messages import ChangeReply, ChangeRequest, MemberAddresses
-from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, Settings
 from coord.wire.errors import (
     BadArguments,
     BadVersion,
@@ -60,8 +60,6 @@ from coord.wire.requests import (
     ReconfigRequest,
 )
 
-LEAST_LEVEL: Final = 2
-"""The format level since which replicas know such entries."""
 LOOK_EVERY_MS: Final = 100
 STEADY_MS: Final = 2000
 """A disk counts as the one that a replica has now when no other was heard for so long."""
@@ -300,7 +298,7 @@ class Changes:
         self._looked_ms = now_ms
         self._note_disks(now_ms)
         node = self._node
-        if level < LEAST_LEVEL or not node.may_change or node.configuration is None:
+        if level < SEVENTH_RULES or not node.may_change or node.configuration is None:
             return
         steady = {
             replica: disk_id

@@ -31,7 +31,7 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, Internal, UpgradeRequest
 from coord.replica.connections import Connection, InFlightRequest
 from coord.replica.origin import Origin
-from coord.state.genesis import FOURTH_RULES
+from coord.state.genesis import SEVENTH_RULES
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
@@ -86,7 +86,7 @@ class LocalSessions:
         """Whether a client that greets gets, or has, such a session."""
         session_id, settings = request.session_id, state.settings
         if session_id == 0:
-            return self.mode != OFF and settings.format_level >= FOURTH_RULES
+            return self.mode != OFF and settings.format_level >= SEVENTH_RULES
         return session_id in self._known and hmac.compare_digest(
             password_of(settings.password_key, session_id), request.password or b""
         )

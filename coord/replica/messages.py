@@ -191,7 +191,7 @@ class TreeRequest:
 
 @record
 class ChangeRequest:
-    """Replica to leader: a client asks for other members or quorums. Since format level 2."""
+    """Replica to leader: a client asks for other members or quorums. Since format level 7."""
 
     TAG = 139
     token: jute.Long
@@ -219,7 +219,7 @@ class ChangeReply:
 
 @record
 class MemberAddresses:
-    """Replica to leader: here I am reached. Since format level 2."""
+    """Replica to leader: here I am reached. Since format level 7."""
 
     TAG = 141
     peer_address: jute.Name

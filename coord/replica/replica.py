@@ -29,7 +29,7 @@ from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
 from coord.consensus.node import Node
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.operations.machine import StateMachine
-from coord.replica.changes import LEAST_LEVEL, Changes, found_out, levels_of, raise_level
+from coord.replica.changes import Changes, found_out, levels_of, raise_level
 from coord.replica.clients import Clients
 from coord.replica.divergence import Reload
 from coord.replica.driver import Driver, Inbox, RecoveredState, ReplicaSettings
@@ -60,16 +60,12 @@ from coord.replica.silence import SilenceWatch
 from coord.replica.throttle import Throttle
 from coord.replica.transfers import TRANSFER_MESSAGES, SnapshotStore, Transfers
 from coord.replica.write_path import WritePath
-from coord.state.genesis import FORMAT_LEVEL
+from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES
 from coord.state.store import Store
 from coord.state.watches import WatchTable
 
 TICK_MS_MIN: Final = 5
 """Ticks that follow each other more closely cost more than they find."""
-WINDOWS_LEVEL: Final = 6
-"""From this level on, all members know what a window is (`consensus.windows`)."""
-COUNTING_LEVEL: Final = 2
-"""From this level on, a follower counts the leader's disk and its own (F7 of `follower`)."""
 
 
 class Replica:
@@ -281,7 +277,7 @@ class Replica:
             self.transfers.peer_lost(link.peer)
         self.sessions.link_renewed(link.peer)
         self.idleness.link_changed(link.peer)
-        counts = link.level >= COUNTING_LEVEL
+        counts = link.level >= SEVENTH_RULES
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
         if link.peer == self.node.leader:
@@ -353,7 +349,7 @@ class Replica:
         if self._leader == self.id:
             if level < FORMAT_LEVEL:
                 raise_level(self.node, self.links)
-            if level >= WINDOWS_LEVEL:
+            if level >= SEVENTH_RULES:
                 self.node.allow_windows()
             self._is_counting = self._long_steps.count(self.machine)
             self.changes.tick(self.now_ms, level)
@@ -575,9 +571,9 @@ class Replica:
         if newest is not None and self.applied.index < newest.index <= self.node.commit_index:
             return  # the version that a change names is judged by the state, which lacks that one
         version, levels = machine.configuration_version, {}
-        if machine.settings.format_level < LEAST_LEVEL:
+        if machine.settings.format_level < SEVENTH_RULES:
             known = levels_of(self.node, self.links)
-            levels = {member: level for member, level in known.items() if level < LEAST_LEVEL}
+            levels = {member: level for member, level in known.items() if level < SEVENTH_RULES}
         for peer, reply in self.changes.answers(self.now_ms, version, levels):
             self._tell(peer, reply)
 
@@ -613,8 +609,8 @@ class Replica:
         Which rules are in force is not known before the first entry was applied.
         """
         link = self.links.ready.get(self._leader)
-        is_old = link is not None and link.level < LEAST_LEVEL
-        return not is_old and self.machine.settings.format_level >= LEAST_LEVEL
+        is_old = link is not None and link.level < SEVENTH_RULES
+        return not is_old and self.machine.settings.format_level >= SEVENTH_RULES
 
     def _answer_changes(self) -> None:
         for request, reply in self.clients.pending_changes.passed(self.applied.index):

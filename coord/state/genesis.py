@@ -24,40 +24,31 @@ from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
 FORMAT_LEVEL: Final = 8
-"""The newest rules that this code knows for what the log's entries do:
+"""The newest rules that this code knows for applying entries. The levels are 1, 7 and 8.
 
-1. The rules of the first release.
-2. /zookeeper/config names two ports for each server, as ZooKeeper's own classes demand. Znodes bear
-   the time of day of their leader, also when that is set back; whether the lifetime of one is over
-   is judged by the leader alone.
-3. Quotas count: see `coord.operations.quotas`. ACLs may name who logged in by SASL. Znodes may
-   be placed as they are at other servers.
-4. Sessions that one replica knows alone may write: see `coord.replica.local_sessions`. The
-   settings have election ports.
-5. Who asks for such a session elsewhere is told that it is over, and so it is: see there.
-6. Voters may append without the leader: see `coord.consensus.windows`.
-7. Nothing new in the log. But nobody goes back to an older release from here on, so replicas may
-   store what such a one would not see: see `coord.storage.write_ahead`.
-8. Replicas answer a Ping: see `coord.replica.silence`.
-   The settings name what passwords are hashed with: see `coord.state.passwords`.
-   An entry has a budget: a session with many ephemeral nodes ends in slices, and so is a quota over
-   many znodes counted (`coord.operations.sessions`, `coord.operations.quotas`). A multi changes at
-   most 256 MiB. Descendants are counted for the upper levels alone (`coord.state.tree`).
-
-Replicas compare their states, so an ensemble changes its rules in one entry of the log, once all
-its members know the new ones: see `coord.replica.changes`.
+Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
+leader appends that entry when all members know the new level: see `coord.replica.changes`.
 """
-THIRD_RULES: Final = 3
-"""The format level since which quotas count, ACLs name users of SASL, and znodes are placed."""
-FOURTH_RULES: Final = 4
-"""That since which sessions that one replica knows alone may write, and join the others, and the
-settings have election ports."""
-FIFTH_RULES: Final = 5
-"""That since which a session that one replica knew is barred where another one is asked for it."""
-WRITTEN_AHEAD: Final = 7
-"""That since which replicas write their logs ahead."""
+SEVENTH_RULES: Final = 7
+"""Differs from level 1, the first release's, in these rules:
+
+- /zookeeper/config names two ports for each server, and the settings store election ports.
+- Znodes get the leader's time of day, even after its clock was set back. The leader alone judges
+  when a container or TTL node is due.
+- Quotas count, ACLs may name SASL users, and a migration may place znodes.
+- Local sessions may write, and are barred when a client tries to resume them elsewhere.
+- Replicas understand changes of members and quorums, and the fast path.
+- A replica may use its write-ahead file, which the first release would not read.
+"""
 EIGHTH_RULES: Final = 8
-"""That since which replicas answer pings, passwords have an algorithm, and entries a budget."""
+"""Adds these rules:
+
+- Replicas answer a Ping: see `coord.replica.silence`.
+- The settings name the hash algorithms for passwords: see `coord.state.passwords`.
+- An entry has a budget. A large session ends in slices, and a large quota is counted in slices.
+- A multi changes at most 256 MiB.
+- The tree counts descendants for its upper levels only: see `coord.state.tree`.
+"""
 _DIGEST: Final = "digest"
 
 

@@ -28,7 +28,7 @@ from coord.wire.records import Acl, Id
 
 ANYONE: Final = Id("world", "anyone")
 SASL: Final = "sasl"
-"""The scheme of who logged in by SASL; known to ACLs since format level 3."""
+"""The scheme of who logged in by SASL; known to ACLs since format level 7."""
 _is_principal: Final = re.compile(r"[^@]*|[^/@]*(/[^/@]*)?@[^/@]*").fullmatch
 SUPER: Final = Id("super", "")
 """Passes every check; given for the super user's credential."""

@@ -72,7 +72,7 @@ class OldEnsemble(CoordEnsemble):
 
 
 def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
-    """Whether /zookeeper/config tells an election port of its own, as of format level 2."""
+    """Whether /zookeeper/config tells an election port of its own, as of format level 7."""
     with Probe(ensemble.address(replica)) as probe:
         first = probe.get("/zookeeper/config")[0].decode().splitlines()[0]
     _host, port, election_port, *_rest = first.split(":")
@@ -150,7 +150,7 @@ def upgraded(release: Path, folder: Path) -> int:
             wait_for(lambda at=replica: _has_newest_rules(ensemble, at), "them")
             wait_for(lambda at=replica: _counts_all(ensemble, at), "a quota that counts")
             assert _obeys(ensemble, replica), "its file says so"
-            wait_for(  # as of format level 6, voters decide without the leader
+            wait_for(  # as of format level 7, voters decide without the leader
                 lambda at=replica: ensemble.metrics(at).get("zk_coord_window", "0") != "0",
                 "a window",
             )

@@ -85,7 +85,7 @@ test_a_script_answers = answers(*PERMISSIONS, *DIGEST, *SASL, *INVALID)
 
 def test_by_the_older_rules_no_acl_names_a_user_of_sasl():
     """Replicas of the releases before refuse it, and their states are compared with ours."""
-    shell = MachineShell(attrs.evolve(SETTINGS, format_level=2))
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     assert shell.run("login bob; create /a x sasl:bob:31") == "-114"
     assert shell.run("create /a x auth::31") == "-114"
 

@@ -289,7 +289,7 @@ def test_whatever_check_lets_through_apply_handles(requests):
     assert machine.digest == recompute_digest(machine.store)
 
 
-@pytest.mark.parametrize(("level", "time_ms"), [(1, 9), (2, 4)])
+@pytest.mark.parametrize(("level", "time_ms"), [(1, 9), (7, 4)])
 def test_the_time_of_the_state_follows_a_clock_that_is_set_back_by_the_newer_rules(level, time_ms):
     """Replicas of the first release, whose states are compared with ours, keep the latest."""
     machine = founded(attrs.evolve(SETTINGS, format_level=level))

@@ -92,7 +92,7 @@ def test_what_cannot_be_is_not_placed(shell, path, stat, code):
 
 def test_it_is_for_the_super_user_and_for_replicas_that_all_know_it():
     assert error_of(place, MachineShell(), "/a") == -102
-    older = MachineShell(attrs.evolve(SETTINGS, format_level=2))
+    older = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     older.run("auth digest super:test")
     assert error_of(place, older, "/a") == -6
 

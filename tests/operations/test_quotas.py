@@ -10,7 +10,6 @@ from coord.operations import batch
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Internal, ReapRequest
 from coord.state import record as znode
-from coord.state.genesis import THIRD_RULES
 from coord.state.paths import child_of
 from coord.state.store import Store
 from coord.state.tree import recompute_digest
@@ -75,7 +74,7 @@ test_a_script_answers = answers(
 
 def test_by_the_older_rules_they_are_znodes_like_any_other_until_all_know_the_newer_ones():
     """Replicas of the first release, whose states are compared with ours, count nothing."""
-    shell = MachineShell(attrs.evolve(SETTINGS, format_level=THIRD_RULES - 1))
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     assert shell.run(limited("countHardLimit=2") + "; create /a/c") == "/a/c"
     assert shell.run(USED) == "count=0,bytes=0"
     shell.server.machine.configure(configuration(), TIME_MS)

@@ -7,7 +7,6 @@ import pytest
 
 from coord.replica.local_sessions import KEEP, UPGRADE, LocalSessions
 from coord.replica.origin import Origin
-from coord.state.genesis import FOURTH_RULES
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
@@ -150,7 +149,7 @@ def test_only_its_own_replica_knows_it_until_it_owns_something(ensemble):
 
 
 def test_an_ensemble_with_an_older_release_has_none():
-    machine = MachineShell(attrs.evolve(SETTINGS, format_level=FOURTH_RULES - 1)).server.machine
+    machine = MachineShell(attrs.evolve(SETTINGS, format_level=1)).server.machine
     sessions = LocalSessions(Origin(1, 1), lambda _connection, _session: None)
     sessions.mode = UPGRADE
     assert not sessions.is_for(ConnectRequest(0, 0, 4000, 0, b"", None), machine)
