@@ -24,7 +24,7 @@ from coord.operations.layout import Fields
 from coord.operations.nodes import remove
 from coord.operations.slices import work_of
 from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES
-from coord.state.sessions import BARRED, LOCAL_IDS, password_of, path_in
+from coord.state.sessions import BARRED, LOCAL_IDS, PASSWORD_SIZE, password_of, path_in
 from coord.wire.errors import SessionExpired
 
 
@@ -138,7 +138,7 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
         session_id, attachment = sessions.open(timeout_ms), 1
     else:
         # Checked before anything is done: a wrong password must not cut the living connection.
-        if not hmac.compare_digest(password_of(key, session_id), shown):
+        if not _is_password(key, session_id, shown):
             raise SessionExpired
         if session_id in LOCAL_IDS and session_id not in sessions.attachments:
             _bar(context, session_id, timeout_ms)
@@ -146,6 +146,17 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
     context.audience.session_attached(session_id, attachment)
     password = password_of(key, session_id)
     return jute.encode(Attached(session_id, attachment, timeout_ms, password))
+
+
+def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
+    """Check a session's password.
+
+    A backup lacks the key. Its log is replayed as if every plausible password had been right: else
+    all writes of a client after its first reconnect would fail.
+    """
+    if not key:
+        return len(shown) == PASSWORD_SIZE and any(shown)
+    return hmac.compare_digest(password_of(key, session_id), shown)
 
 
 def _bar(context: Context, session_id: int, timeout_ms: int) -> None:

@@ -93,6 +93,14 @@ def test_it_has_the_state_after_every_operation_and_of_every_moment(followed):
     assert {moment: followed.at(time_ms=moment) for moment in states} == states
 
 
+def test_writes_of_a_client_that_has_reconnected_are_restored(followed):
+    followed.replica.run("takeover")
+    followed.replica.connection(1).attachment += 1
+    followed.replica.run("set /a 6")
+    followed.add_log()
+    assert followed.at() == "6"
+
+
 def test_an_entry_with_many_operations_is_cut_where_it_has_to_be(followed):
     server, session = followed.replica.server, followed.replica.connection(1)
     before = server.machine.zxid
