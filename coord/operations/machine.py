@@ -140,6 +140,10 @@ class StateMachine:
                 self._apply_bundle(payload, bundle, first)
         tree.save()
 
+    def skip_to(self, zxid: int) -> None:
+        """Count the writes up to this zxid as applied: for `coord.history`, never for a replica."""
+        self._tree.zxid = zxid
+
     def _first_accepted(self, bundle: batch.Bundle) -> int | None:
         """Return the first write of a bundle that is not to be skipped, if there is one."""
         start, last = self._origins.get(bundle.replica, (0, 0))
