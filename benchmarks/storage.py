@@ -27,6 +27,7 @@ from coord.consensus.log import HardState, LogPosition, make_entry, position_aft
 from coord.state.store import PATH_KEY, Table
 from coord.storage.flush import Flush
 from coord.storage.log import DurableLog
+from coord.storage.recovery import open_log
 from coord.storage.snapshots import SnapshotReader, SnapshotWriter
 from coord.storage.tree import TreeStore
 
@@ -242,7 +243,7 @@ def measure_flush(path: Path, nodes: int) -> None:
 
 def measure_log(folder: Path, count: int) -> None:
     """Write small entries: alone, and beside a busy loop, both ways."""
-    log = DurableLog.open(folder / "log")
+    log = open_log(folder / "log")
     point = log.base
     pauses: list[float] = []
 

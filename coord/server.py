@@ -51,7 +51,8 @@ from coord.storage.errors import (
 from coord.storage.file_systems import doubts
 from coord.storage.folder import give_to_owner
 from coord.storage.founding import rescue_last_disk
-from coord.storage.storage import Storage, way_out
+from coord.storage.recovery import way_out
+from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups

@@ -11,7 +11,7 @@ from coord.consensus.configuration import shown_number
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DamagedLog, DataFolderError, StorageError
 from coord.storage.founding import Rescue, Survivor
-from coord.storage.storage import way_out
+from coord.storage.recovery import way_out
 from coord.wire.address import Address
 
 

@@ -31,7 +31,7 @@ state.
 import os
 from collections import deque
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -51,16 +51,9 @@ from coord.consensus.log import (
 from coord.frozen import record
 from coord.storage import log_format as records
 from coord.storage.checksum import with_checksum
-from coord.storage.environment import (
-    DATA,
-    Database,
-    Environment,
-    Transaction,
-    refuse_other_formats,
-)
+from coord.storage.environment import Database, Environment, Transaction, sync_folder
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, StorageFailed
-from coord.storage.pages import Broken
-from coord.storage.recovery import LARGE_BYTES, Flushed, recover, roll_back
+from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
 
 MAP_BYTES: Final = 1 << 38
@@ -91,7 +84,21 @@ class _State:
     """A configuration in force at the base or later, and committed; b"" when none is known."""
 
 
-def _begin_start(environment: Environment, flushed: Flushed, frames: Sequence[Frame]) -> None:
+@record
+class RecoveredLog:
+    """What `recovery` has found in the log's files."""
+
+    transaction: int
+    """LMDB's newest, which is flushed; 0 in a new folder."""
+    marked_frames: int
+    """How many frames after that transaction the flush mark covers."""
+    frames: list[Frame]
+    """The frames to replay, in order."""
+    damaged_frames: int
+    """How many flushed frames are missing among them."""
+
+
+def _begin_start(environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
     """Raise the start counter durably; in a new folder, draw its disk id.
 
     What was written ahead goes into the same transaction.
@@ -107,27 +114,36 @@ def _begin_start(environment: Environment, flushed: Flushed, frames: Sequence[Fr
             value = change(None if stored is None else records.number(stored))
             transaction.put(name, with_checksum(name, records.NUMBER.pack(value)), db=values)
         stored = records.verified_record(b"hard", transaction.get(b"hard", db=values))
-        hard = frames[-1].hard if frames else records.unpacked_hard(stored)
+        hard = found.frames[-1].hard if found.frames else records.unpacked_hard(stored)
         packed = records.packed_hard(hard, number)
         transaction.put(b"hard", with_checksum(b"hard", packed), db=values)
         secret = os.urandom(SECRET_BYTES)
         transaction.put(b"ahead", with_checksum(b"ahead", secret), db=values)
-        for frame in frames:
+        for frame in found.frames:
+            if found.damaged_frames and frame.entries:
+                _append_damaged(transaction, values, entries, frame.entries[0].index - 1)
             _append(transaction, entries, frame.entries)
+        if found.damaged_frames:
+            _append_damaged(transaction, values, entries, hard.reach.index)
     environment.commit(transaction)
     try:
         environment.sync()
     except StorageError:
-        _take_back(environment)
+        undo_commit(environment.path)
         raise
-    flushed.note(number)
-    flushed.sync()
+    mark.write_durably(number)
 
 
-def _take_back(environment: Environment) -> None:
-    """Let a state that could not be flushed be none."""
-    with suppress(OSError, Broken):
-        roll_back(environment.path)
+def _append_damaged(
+    transaction: Transaction, values: Database, entries: Database, last: int
+) -> None:
+    """Extend the log to `last` with empty values, which read as damaged entries."""
+    base = records.unpacked_point(
+        records.verified_record(b"base", transaction.get(b"base", db=values))
+    )
+    first = base.index + int(transaction.stat(entries)["entries"]) + 1
+    for index in range(first, last + 1):
+        transaction.put(_index(index), b"", db=entries)
 
 
 def _append(transaction: Transaction, database: Database, entries: Iterable[LogEntry]) -> None:
@@ -146,10 +162,12 @@ class DurableLog:
     loop's thread, and may be used meanwhile; only `write` and the naming calls have to come after.
     """
 
-    def __init__(self, environment: Environment, flushed: Flushed) -> None:
-        """Use `open`."""
+    def __init__(self, environment: Environment, mark: FlushMark, damaged_frames: int) -> None:
+        """Use `recovery.open_log`."""
         self._environment = environment
-        self._flushed = flushed
+        self._mark = mark
+        self.damaged_frames = damaged_frames
+        """How many flushed frames this start could not read."""
         self._values = environment.database(b"state")
         self._entries = environment.database(b"entries")
         self._reader = environment.read()
@@ -183,24 +201,21 @@ class DurableLog:
         """Rises with every opening: above that of any folder which this one replaces."""
 
     @classmethod
-    def open(cls, path: Path) -> "DurableLog":
-        """Open the log, made when it is not there; its start counter is raised durably."""
-        refuse_other_formats(path / DATA)
-        flushed, frames = recover(path)
-        try:
+    def open(cls, path: Path, found: RecoveredLog) -> "DurableLog":
+        """Open or create the recovered log, and write the transaction of this start."""
+        with ExitStack() as closed_on_failure:
+            mark = FlushMark(path)
+            closed_on_failure.callback(mark.close)
+            mark.write_durably(found.transaction, found.marked_frames)
+            sync_folder(path)
             environment = Environment.open(
                 path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedLog
             )
-        except BaseException:
-            flushed.close()
-            raise
-        try:
-            _begin_start(environment, flushed, frames)
-            return cls(environment, flushed)
-        except BaseException:
-            flushed.close()
-            environment.close()
-            raise
+            closed_on_failure.callback(environment.close)
+            _begin_start(environment, mark, found)
+            log = cls(environment, mark, found.damaged_frames)
+            closed_on_failure.pop_all()
+        return log
 
     @property
     def hard(self) -> HardState:
@@ -297,11 +312,10 @@ class DurableLog:
         try:
             self._environment.flush()
         except StorageError:
-            _take_back(self._environment)
+            undo_commit(self._environment.path)
             raise
         if self._has_large_record:
-            self._flushed.note(self._transaction_number)
-            self._flushed.sync()
+            self._mark.write_durably(self._transaction_number)
             self._has_large_record = False
         self._is_committed = True
 
@@ -321,7 +335,7 @@ class DurableLog:
         flushed = self._ahead.cycle.number, self._ahead.count
         if flushed != self._noted:
             self._noted = flushed
-            self._flushed.note(*flushed)
+            self._mark.write(*flushed)
 
     def write_ahead(self) -> None:
         """Do so from now on, though older releases do not see it; may run in any thread."""
@@ -408,7 +422,7 @@ class DurableLog:
         self.note()
         self._reader.abort()
         self._ahead.close()
-        self._flushed.close()
+        self._mark.close()
         self._environment.close()
 
     def _stage_ahead(self, persists: Sequence[Persist]) -> bool:
@@ -471,7 +485,8 @@ class DurableLog:
 
     def _put_persist(self, transaction: Transaction, persist: Persist) -> None:
         has_cut = persist.snapshot is not None or persist.truncate_after is not None
-        if self._hidden_last and (persist.entries or has_cut):
+        ends_earlier = persist.hard is not None and persist.hard.reach.index < self._hidden_last
+        if self._hidden_last and (persist.entries or has_cut or ends_earlier):
             self._drop_hidden(transaction)
         state = self._next_state
         if persist.snapshot is not None:

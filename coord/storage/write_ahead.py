@@ -155,14 +155,6 @@ def frames_in(data: bytes, cycle: Cycle) -> dict[int, Frame]:
     return frames
 
 
-def in_order(frames: dict[int, Frame], flushed: int) -> list[Frame] | None:
-    """Return the frames up to the first that is torn; None if one that was flushed is missing."""
-    whole: list[Frame] = []
-    while len(whole) in frames:
-        whole.append(frames[len(whole)])
-    return None if len(whole) < max([flushed, *(f.flushed for f in frames.values())]) else whole
-
-
 def _decoded(frame: bytes, index: int, hard_bytes: int) -> tuple[HardState, tuple[LogEntry, ...]]:
     """Return what stands in a frame that is whole."""
     at = _HEAD_BYTES + hard_bytes

@@ -10,7 +10,7 @@ from typing import Final
 from coord.status.event_log import Level, Line
 from coord.storage.environment import DATA, LOG
 from coord.storage.folder import IDENTITY, LOCK, identity_command
-from coord.storage.recovery import FLUSHED
+from coord.storage.log_file import FLUSHED
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD
 

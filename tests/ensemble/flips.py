@@ -11,7 +11,7 @@ import random
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -67,20 +67,22 @@ class Flipping:
                 found = client.retry(client.get, path)[0]
                 assert found in values, f"replica {replica}: {path} is {found!r}, not of {values}"
 
-    def round(self) -> None:
+    def round(self, spoil: Callable[[Path], str] | None = None) -> None:
+        """Damage one replica. `spoil` damages its `log/ahead`; without it, any file is hit."""
         ensemble, draw = self.ensemble, self.random
         self.write()
         victim = draw.choice(list(ensemble.ids))
         process = ensemble.processes[victim]
-        if draw.random() < 0.3:
+        if draw.random() < 0.3 and spoil is None:
             process.kill()
         else:
             assert process.terminate() == 0
         other = self._meanwhile(victim)
         data, copy = ensemble.folder / str(victim) / "data", ensemble.folder / "copy"
         shutil.copytree(data, copy)
-        file = draw.choice([data / "log" / AHEAD, *sorted(data.glob("*/data.mdb"))])
-        where = flipped(file, draw)
+        ahead = data / "log" / AHEAD
+        file = ahead if spoil else draw.choice([ahead, *sorted(data.glob("*/data.mdb"))])
+        where = spoil(file) if spoil else flipped(file, draw)
         self.flips += where.count(",") + 1
         before = len(process.output)
         try:
@@ -153,6 +155,8 @@ class Flipping:
             self.outcomes["entries mended"] += 1
         elif "begins anew" in output:
             self.outcomes["log begun anew at the tree"] += 1
+        elif "held no entry" in output:
+            self.outcomes["a frame without entries"] += 1
         else:
             self.outcomes[f"nothing read there ({file})"] += 1
 

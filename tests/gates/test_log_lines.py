@@ -18,7 +18,7 @@ def grave_lines(tree):
             continue
         name = node.func.attr if isinstance(node.func, ast.Attribute) else ast.unparse(node.func)
         is_grave = name == "Line" and GRAVE & set(re.findall(r"\w+", ast.unparse(node.args[0])))
-        if name in TELLERS or is_grave or ast.unparse(node.func).endswith(".warnings.append"):
+        if name in TELLERS or is_grave or ast.unparse(node.func).endswith("warnings.append"):
             text = skeleton(node.args[-1])
             if text.strip("…"):
                 yield text

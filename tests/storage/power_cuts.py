@@ -19,8 +19,8 @@ import attrs
 
 from coord.consensus.log import HardState, LogPosition, position_after
 from coord.storage import write_ahead
-from coord.storage.log import DurableLog
-from coord.storage.recovery import FLUSHED, LARGE_BYTES
+from coord.storage.log_file import FLUSHED, LARGE_BYTES
+from coord.storage.recovery import open_log
 from coord.storage.write_ahead import AHEAD
 from tests.storage.samples import history, opened_log, persist, snapshot_named
 
@@ -184,7 +184,7 @@ def found_after(folder, files, flushed):
     for name, data in zip(FILES, files, strict=True):
         (folder / name).write_bytes(data)
     (folder / FLUSHED).write_bytes(flushed)
-    log = DurableLog.open(folder)
+    log = open_log(folder)
     try:
         return shown_by(log)
     finally:

@@ -15,6 +15,7 @@ from coord.storage import catch_up
 from coord.storage.flush import Flush
 from coord.storage.folder import DataFolder
 from coord.storage.log import DurableLog
+from coord.storage.recovery import open_log
 from coord.storage.tree import TreeStore
 
 Everything = tuple[dict[bytes, bytes], dict[Table, list[tuple[bytes, bytes]]]]
@@ -49,7 +50,7 @@ def snapshot_named(name: str, point: LogPosition) -> InstalledSnapshot:
 def opened_log(path: Path) -> DurableLog:
     folder = DataFolder.open(path, 1)
     try:
-        return DurableLog.open(folder.log_path)
+        return open_log(folder.log_path)
     finally:
         folder.close()
 

@@ -3,9 +3,9 @@
 import pytest
 
 from coord.consensus.log import HardState, position_after
+from coord.storage import recovery
 from coord.storage.errors import DamagedLog
-from coord.storage.log import DurableLog
-from coord.storage.recovery import FLUSHED, recover
+from coord.storage.log_file import FLUSHED
 from tests.storage.samples import history, persist
 
 PAGE = 4096
@@ -46,8 +46,8 @@ def test_without_the_number_of_the_last_flush_such_a_state_is_damage(file):
     """As in a folder of the first release, which waited twice: there nothing is torn."""
     (file.parent / FLUSHED).unlink()
     renumber(file, min, 2)
-    with pytest.raises(DamagedLog, match="is another one"):
-        DurableLog.open(file.parent)
+    with pytest.raises(DamagedLog, match="pages of another one"):
+        recovery.open_log(file.parent)
 
 
 def test_an_older_version_of_a_page_is_not_taken_for_the_present_one(file):
@@ -70,10 +70,9 @@ def test_an_older_version_of_a_page_is_not_taken_for_the_present_one(file):
 def was_found(file):
     """Whether the file is refused; else it is what it was, for the page was not in use."""
     try:
-        recover(file.parent)[0].close()
+        log = recovery.open_log(file.parent)
     except DamagedLog:
         return True
-    log = DurableLog.open(file.parent)
     assert log.read(1, log.last_index, 1 << 20) == history(10)
     log.close()
     return False
@@ -83,7 +82,7 @@ def was_found(file):
 def test_a_renamed_record_is_not_taken_for_a_missing_one(file, name):
     file.write_bytes(file.read_bytes().replace(name, name[:-1] + b"\xff"))
     with pytest.raises(DamagedLog, match=r"is not what was written|out of order"):
-        DurableLog.open(file.parent)
+        recovery.open_log(file.parent)
 
 
 def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
@@ -92,4 +91,4 @@ def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
     renamed = data.replace(size + (10).to_bytes(8, "big"), size + (42).to_bytes(8, "big"))
     file.write_bytes(renamed)
     with pytest.raises(DamagedLog, match=r"are 10$"):
-        DurableLog.open(file.parent)
+        recovery.open_log(file.parent)

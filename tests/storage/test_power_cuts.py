@@ -10,8 +10,8 @@ from coord.consensus.log import ORIGIN, HardState, position_after
 from coord.storage import recovery, write_ahead
 from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
+from coord.storage.log_file import FLUSHED
 from coord.storage.pages import NUMBER_AT, meta_pages
-from coord.storage.recovery import FLUSHED
 from tests.storage.power_cuts import AHEAD_BYTES, PAGE, found_after, play, writes
 from tests.storage.samples import flip_bit, history, persist
 
@@ -49,7 +49,7 @@ def test_any_selection_of_the_pages_of_a_write_leaves_the_state_before_it_or_aft
 
 def test_without_the_chain_of_entries_a_torn_write_may_pass_for_a_whole_one(tmp_path, monkeypatch):
     """The known bug: a missing page shows its old version, with other entries of equal number."""
-    monkeypatch.setattr(recovery._LogFile, "_is_consistent", lambda *_: True)
+    monkeypatch.setattr(recovery, "_is_torn", lambda *_: False)
     with pytest.raises((DamagedEntry, AssertionError)):
         play(tmp_path, cuts=500, seed=1)
 
@@ -61,7 +61,7 @@ def test_without_its_checksum_a_torn_write_ahead_counts(tmp_path, monkeypatch):
 
 
 def test_what_is_behind_a_torn_write_does_not_count(tmp_path, monkeypatch):
-    monkeypatch.setattr(recovery, "in_order", lambda frames, _: [*frames.values()])
+    monkeypatch.setattr(recovery, "_choose_frames", lambda _, frames, __: ([*frames.values()], 0))
     with pytest.raises((AssertionError, DamagedLog)):
         play(tmp_path, cuts=500, seed=1)
 

@@ -10,8 +10,8 @@ import pytest
 
 from coord.consensus.log import EntryKind, HardState, make_entry, position_after
 from coord.storage import log_format, write_ahead
-from coord.storage.errors import DamagedLog, StorageError
-from coord.storage.recovery import FLUSHED
+from coord.storage.errors import StorageError
+from coord.storage.log_file import FLUSHED
 from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX, PAGE_BYTES, Cycle
 from tests.storage.samples import history, persist
 
@@ -82,22 +82,6 @@ def test_a_write_that_found_room_for_a_part_of_it_is_none(log, open_log):
     with files_up_to(2 * PAGE_BYTES), pytest.raises(StorageError, match="no room"):
         write(log, *history(1, after=position_after(ENTRIES[0]), size=9000))
     assert open_log().last_index == 1
-
-
-@pytest.mark.parametrize("lags", [False, True])
-def test_damage_to_what_was_flushed_is_no_power_cut(log, open_log, tmp_path, lags):
-    write(log, ENTRIES[0])
-    flushed = (tmp_path / "log" / FLUSHED).read_bytes()
-    for entry in ENTRIES[1:4]:
-        write(log, entry)
-    log.close()
-    if lags:  # then the last one proves that those before it were flushed
-        (tmp_path / "log" / FLUSHED).write_bytes(flushed)
-    data = bytearray((tmp_path / "log" / AHEAD).read_bytes())
-    data[2 * PAGE_BYTES + 50] ^= 1
-    (tmp_path / "log" / AHEAD).write_bytes(data)
-    with pytest.raises(DamagedLog, match="ahead is damaged or gone: some of the newest"):
-        open_log()
 
 
 @pytest.mark.parametrize("fails", [False, True])

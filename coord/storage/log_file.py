@@ -1,0 +1,209 @@
+"""The log's LMDB file and its flush mark, read and patched without LMDB.
+
+This module reports facts, and `recovery` judges them. docs/storage.md explains both.
+"""
+
+import mmap
+import os
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from coord import unix
+from coord.consensus.log import follows
+from coord.storage import log_format as records
+from coord.storage.checksum import verified, with_checksum
+from coord.storage.device import drop_cached, flush_data, flush_file
+from coord.storage.environment import DATA
+from coord.storage.errors import StorageFailed
+from coord.storage.pages import (
+    HEAD_BYTES,
+    KEPT_ELSEWHERE,
+    NUMBER_AT,
+    PAGE,
+    Broken,
+    Item,
+    MetaPage,
+    PageChecker,
+    meta_pages,
+)
+
+FLUSHED: Final = "flushed"
+"""The file with the flush mark."""
+LARGE_BYTES: Final = 1900
+"""LMDB puts a value that is a little longer than this on overflow pages."""
+
+_DATABASES: Final = {b"state": True, b"entries": False}
+"""The log's databases, and whether a bad checksum in one is fatal. Peers can repair an entry."""
+_NUMBER_BITS: Final = 48
+"""The mark holds the transaction's number in so many low bits, and the frame count above them."""
+
+
+@contextmanager
+def writing_to(path: Path) -> Iterator[None]:
+    """Turn an OSError into StorageFailed."""
+    try:
+        yield
+    except OSError as error:
+        raise _failure(error, path) from error
+
+
+def _failure(error: OSError, path: Path) -> StorageFailed:
+    return StorageFailed(f"a write in {path} failed: {error.strerror}")
+
+
+class FlushMark:
+    """Records the last transaction whose flush completed, and how many frames after it did.
+
+    The mark is usually written without a flush. After a power cut it may lag, but it is never
+    ahead.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / FLUSHED
+        with writing_to(self._path):
+            self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+
+    def write(self, transaction: int, frames: int = 0) -> None:
+        """Write the mark without flushing it."""
+        packed = records.NUMBER.pack(frames << _NUMBER_BITS | transaction)
+        try:
+            unix.pwrite(self._descriptor, with_checksum(FLUSHED.encode(), packed), 0)
+        except OSError as error:
+            raise _failure(error, self._path) from error
+
+    def write_durably(self, transaction: int, frames: int = 0) -> None:
+        """Write the mark and flush it."""
+        self.write(transaction, frames)
+        with writing_to(self._path):
+            flush_file(self._descriptor)
+
+    def close(self) -> None:
+        """Close the file; may be repeated."""
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
+
+
+def read_mark(folder: Path) -> tuple[int, int] | None:
+    """Return the mark's transaction and frame count; None if the file is missing or damaged."""
+    try:
+        value = verified(FLUSHED.encode(), (folder / FLUSHED).read_bytes())
+    except FileNotFoundError:
+        return None
+    if value is None:
+        return None
+    frames, transaction = divmod(records.number(value), 1 << _NUMBER_BITS)
+    return transaction, frames
+
+
+def undo_commit(folder: Path) -> None:
+    """Roll back the newest transaction after its flush has failed, if the disk still allows it.
+
+    The kernel may treat the unwritten pages as clean. The next start would then find the
+    transaction intact in memory, and a second flush would succeed without writing anything.
+    """
+    with suppress(OSError, Broken), closing(LogFile(folder / DATA)) as file:
+        file.roll_back()
+
+
+class LogFile:
+    """The log's LMDB file. A `state` is what one of its two meta pages points to."""
+
+    def __init__(self, path: Path) -> None:
+        self._descriptor = os.open(path, os.O_RDWR)
+        try:
+            self._data = mmap.mmap(self._descriptor, 0, access=mmap.ACCESS_READ)
+        except BaseException:
+            os.close(self._descriptor)
+            raise
+
+    def close(self) -> None:
+        """Close the file."""
+        self._data.close()
+        os.close(self._descriptor)
+
+    def states(self) -> tuple[MetaPage, MetaPage]:
+        """Return the older state and the newest one."""
+        return meta_pages(self._data)
+
+    def check(self, state: MetaPage) -> None:
+        """Raise Broken if anything but the value of an entry is wrong."""
+        if state.number:
+            hard = self._records(state).get(b"hard")
+            if hard is not None and records.transaction_of(hard) not in (None, state.number):
+                raise Broken(f"transaction {state.number} points to the pages of another one")
+            PageChecker(self._data, state).check(_DATABASES)
+            if hard is None:
+                raise Broken(f"transaction {state.number} has no hard state")
+
+    def secret(self) -> bytes:
+        """Return the secret of the frames that follow the newest state; b"" if it has none."""
+        return self._records(self.states()[1]).get(b"ahead", b"")
+
+    def large_records(self, state: MetaPage) -> set[tuple[bytes, int]]:
+        """Return key and offset of each record on overflow pages."""
+        items = self._items(state, b"state")
+        return {(item.key, item.start) for item in items if item.flags & KEPT_ELSEWHERE}
+
+    def extent(self, state: MetaPage) -> tuple[int, int]:
+        """Return the last index up to which all entries are intact, and where the log ended."""
+        values = self._records(state)
+        base = records.unpacked_point(values.get(b"base"))
+        index, chain, intact = base.index, base.chain, base.index
+        for item in self._items(state, b"entries"):
+            index += 1
+            if item.key != records.INDEX.pack(index):
+                raise Broken(f"entry {index} is not where it should be")
+            entry = records.unpacked_entry(index, self._stored(item))
+            if entry is not None and intact == index - 1 and follows(chain, entry):
+                intact, chain = index, entry.chain
+        reach = records.unpacked_hard(values.get(b"hard")).reach
+        if 0 < reach.index < index:
+            raise Broken(f"it holds entries after its last one, {reach.index}")
+        if reach.index == intact > base.index and reach.chain != chain:
+            intact -= 1
+        return intact, max(index, reach.index)
+
+    def promote_older(self) -> None:
+        """Renumber the older meta page so that it becomes the newest."""
+        newest = self.states()[1]
+        start = (~newest.number & 1) * newest.free.page_bytes
+        unix.pwrite(self._descriptor, PAGE.pack(newest.number + 1), start + NUMBER_AT)
+
+    def roll_back(self) -> None:
+        """Overwrite the newest meta page with a copy of the older one, under a lower number."""
+        older, newest = self.states()
+        page_bytes = newest.free.page_bytes
+        source, target = (older.number & 1) * page_bytes, (newest.number & 1) * page_bytes
+        roots = self._data[source + HEAD_BYTES : source + NUMBER_AT]
+        number = PAGE.pack(max(0, newest.number - 2))
+        unix.pwrite(self._descriptor, roots + number, target + HEAD_BYTES)
+
+    def flush(self) -> None:
+        """Flush the file. If that fails, drop its cached pages: the next start reads the disk.
+
+        Nothing is rolled back here, because what a start finds may have been acknowledged.
+        """
+        try:
+            flush_data(self._descriptor)
+        except OSError:
+            self._data.close()  # mapped pages would stay in the cache
+            with suppress(OSError):
+                drop_cached(self._descriptor)
+            raise
+
+    def _items(self, state: MetaPage, database: bytes) -> Iterator[Item]:
+        pages = PageChecker(self._data, state)
+        tree = pages.trees(_DATABASES).get(database)
+        return iter(()) if tree is None else pages.items(tree)
+
+    def _records(self, state: MetaPage) -> dict[bytes, bytes]:
+        """Return the intact records of the database `state`."""
+        stored = {item.key: self._stored(item) for item in self._items(state, b"state")}
+        values = {key: verified(key, value) for key, value in stored.items()}
+        return {key: value for key, value in values.items() if value is not None}
+
+    def _stored(self, item: Item) -> bytes:
+        return self._data[item.start : item.start + item.size]

@@ -1,0 +1,183 @@
+"""A damaged frame in `log/ahead` costs its entries; only a damaged end costs promises."""
+
+import shutil
+
+import attrs
+import pytest
+
+from coord.consensus.log import HardState, VoteState, position_after
+from coord.storage.catch_up import flush_all
+from coord.storage.errors import DamagedEntry, DamagedLog
+from coord.storage.log_file import FLUSHED
+from coord.storage.write_ahead import AHEAD, PAGE_BYTES
+from tests.storage import ahead_flips
+from tests.storage.samples import history, persist, plant
+
+ENTRIES = history(9)
+
+
+def hard_at(last, promised=1):
+    return HardState(promised, 1, 0, 0, position_after(ENTRIES[last - 1]))
+
+
+def appending(first, last, promised=1):
+    return [persist(*ENTRIES[first - 1 : last], hard=hard_at(last, promised))]
+
+
+@pytest.fixture
+def folder(tmp_path):
+    return tmp_path / "data" / "log"
+
+
+@pytest.fixture
+def storage(start):
+    """Entries 1 and 2 are in LMDB, and the next write is frame 0."""
+    storage = start()
+    storage.log.write(appending(1, 2))
+    storage.write_ahead()
+    return storage
+
+
+def damage(folder, *pages):
+    with (folder / AHEAD).open("r+b") as file:
+        for page in pages:
+            file.seek(page * PAGE_BYTES + 45)
+            file.write(b"\xff")
+
+
+@pytest.mark.parametrize("mark_lags", [False, True])
+@pytest.mark.parametrize(("frames", "entry"), [((0,), 3), ((1,), 5), ((0, 1), 3), ((0, 2), 3)])
+def test_a_damaged_frame_before_a_good_one_is_a_damaged_entry(
+    storage, start, folder, frames, entry, mark_lags
+):
+    mark = (folder / FLUSHED).read_bytes()
+    for first, last, promised in ((3, 4, 1), (5, 6, 7), (7, 7, 7), (8, 9, 7)):
+        storage.log.write(appending(first, last, promised))
+    if mark_lags:  # then the last frame proves that the others were flushed
+        (folder / FLUSHED).write_bytes(mark)
+    damage(folder, *frames)
+    for _start in range(2):
+        storage = start(may_lack_tree=True)
+        assert (storage.damaged_index, storage.log.last_index) == (entry, entry - 1)
+        assert storage.log.hard == hard_at(9, promised=7)
+        assert len(storage.warnings) == 1
+    storage.log.write(appending(entry, 9, 7))
+    storage = start()
+    assert (storage.log.read(1, 9, 1 << 20), storage.warnings) == (ENTRIES, [])
+
+
+def test_a_later_promise_tells_where_the_log_ended(storage, start, folder):
+    storage.log.write(appending(3, 5))
+    storage.log.write([persist(hard=hard_at(5, promised=2))])
+    damage(folder, 0)
+    with pytest.raises(DamagedEntry, match="entry 3 "):
+        start()
+    assert start(may_lack_tree=True).log.hard == hard_at(5, promised=2)
+
+
+def test_a_damaged_promise_costs_nothing_when_a_later_frame_repeats_it(storage, start, folder):
+    storage.log.write([persist(hard=hard_at(2, promised=5))])
+    storage.log.write(appending(3, 3, promised=5))
+    damage(folder, 0)
+    storage = start()
+    assert (storage.log.hard.promised, storage.log.last_index) == (5, 3)
+    assert storage.warnings == [
+        "a write in log/ahead is damaged; it held no entry, so nothing is lost"
+    ]
+
+
+def test_damaged_votes_are_remembered(storage, start, folder):
+    votes = VoteState(position_after(ENTRIES[1]), window=1)
+    for last in (3, 4):
+        hard = attrs.evolve(hard_at(last), votes=votes)
+        storage.log.write([persist(ENTRIES[last - 1], hard=hard)])
+    damage(folder, 0)
+    log = start(may_lack_tree=True).log
+    assert (log.hard, log.last_index) == (hard, 2)
+
+
+@pytest.mark.parametrize("applied", [3, 4, 5])
+def test_a_damaged_frame_that_the_tree_has_applied_needs_no_peer(storage, start, folder, applied):
+    for index in range(3, 7):
+        storage.log.write(appending(index, index))
+    plant(storage.tree)
+    flush_all(storage.tree, position_after(ENTRIES[applied - 1]), b"configuration")
+    damage(folder, 0)
+    log = start().log
+    assert (log.base.index, log.read(applied + 1, 6, 1 << 20)) == (applied, ENTRIES[applied:6])
+
+
+@pytest.mark.parametrize("frames", [(2,), (1, 2), (0, 2), (0, 1, 2)])
+def test_a_damaged_end_that_was_flushed_is_a_lost_disk(storage, start, folder, frames):
+    for index in range(3, 6):
+        storage.log.write(appending(index, index))
+    damage(folder, *frames)
+    for _start in range(2):
+        with pytest.raises(DamagedLog, match="ahead is damaged or gone: some of the newest"):
+            start(may_lack_tree=True)
+
+
+def test_frames_of_an_earlier_cycle_do_not_stand_in_for_a_damaged_end(storage, start, folder):
+    for index in range(3, 8):
+        storage.log.write(appending(index, index))
+    storage.log.write([persist(hard=hard_at(3, promised=2), truncate_after=3)])  # a transaction
+    storage.log.write([persist(hard=hard_at(3, promised=3))])
+    damage(folder, 0)
+    with pytest.raises(DamagedLog, match="ahead is damaged"):
+        start(may_lack_tree=True)
+
+
+def test_truncated_entries_do_not_come_back_with_a_damaged_frame(storage, start, folder):
+    for index in range(3, 8):
+        storage.log.write(appending(index, index))
+    storage.log.write([persist(hard=hard_at(3), truncate_after=3)])
+    storage.log.write([persist(hard=hard_at(3, promised=2))])
+    storage.log.write([persist(hard=hard_at(3, promised=3))])
+    damage(folder, 0)
+    log = start().log
+    assert (log.hard, log.last_index) == (hard_at(3, promised=3), 3)
+
+
+@pytest.mark.parametrize(("frames", "last", "reach"), [((1,), 3, 3), ((2,), 4, 4), ((0, 1), 2, 5)])
+def test_a_frame_in_flight_is_torn_and_one_before_it_is_damaged(
+    storage, start, folder, frames, last, reach
+):
+    storage.log.write(appending(3, 3))
+    mark = (folder / FLUSHED).read_bytes()
+    for index in (4, 5):
+        assert storage.log.stage(appending(index, index))
+    storage.log.commit()
+    storage.log.commit()
+    (folder / FLUSHED).write_bytes(mark)
+    damage(folder, *frames)
+    log = start(may_lack_tree=True).log
+    assert (log.last_index, log.hard.reach.index) == (last, reach)
+
+
+def test_a_power_cut_during_the_start_forgets_neither_damage_nor_promise(storage, start, folder):
+    storage.log.write(appending(3, 3))
+    storage.log.write(appending(4, 4, promised=2))
+    damage(folder, 0)
+    shutil.copy(folder / FLUSHED, folder.parent / ".mark")
+    start(may_lack_tree=True)
+    shutil.copy(folder.parent / ".mark", folder / FLUSHED)
+    storage = start(may_lack_tree=True)
+    assert (storage.damaged_index, storage.log.hard) == (3, hard_at(4, promised=2))
+
+
+def test_a_shorter_history_of_a_later_epoch_replaces_damaged_entries(storage, start, folder):
+    """Left on disk beyond `reach`, they would make the transaction look torn after a power cut."""
+    storage.log.write(appending(3, 3))
+    storage.log.write(appending(4, 4))
+    damage(folder, 0)
+    log = start(may_lack_tree=True).log
+    mark = (folder / FLUSHED).read_bytes()
+    adopted = HardState(2, 2, 0, 0, position_after(ENTRIES[1]))
+    log.write([persist(hard=adopted)])
+    (folder / FLUSHED).write_bytes(mark)
+    assert start().log.hard == adopted
+
+
+def test_one_of_three_replicas_serves_again_after_a_flipped_bit_or_says_why_not(tmp_path):
+    outcomes = ahead_flips.play(tmp_path, sample=40, rest=3, seed=1)
+    assert set(outcomes) == set(ahead_flips.OUTCOMES)
