@@ -30,7 +30,12 @@ if not os.environ.get("COORD_TEST_COMPILED"):
 hypothesis.settings.register_profile("suite", deadline=None, max_examples=EXAMPLES, print_blob=True)
 hypothesis.settings.load_profile("suite")
 
-pytest_plugins = ["coord.client.testing.pytest_plugin"]
+pytest_plugins = [
+    "coord.client.testing.pytest_plugin",
+    "tests.plugins.leaks",
+    "tests.plugins.hangs",
+    "tests.plugins.skips",
+]
 
 MEMORY = Path("/dev/shm")
 """Where tests have their files, if it has room: a flush to a busy disk takes up to seconds."""
@@ -40,6 +45,9 @@ SERVERS = ("[coord", "[zookeeper")
 
 LONG = {"ensemble", "exploration", "gates", "models", "simulation"}
 """Folders whose files take many seconds each: what is short fills the gaps at the end."""
+
+LONG_TIMEOUT_S = 1200
+"""The time limit of a test in those folders. pyproject.toml has that of the others."""
 
 
 def use_memory() -> None:
@@ -108,6 +116,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Part of the protocol of pytest: long tests first, and mark what needs Debian's package."""
     items.sort(key=lambda item: not is_long(item))
     for item in items:
+        if is_long(item) and config.getoption("timeout") is None:
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
             item.add_marker("zookeeper")
     if config.getoption("--quick"):
