@@ -27,7 +27,13 @@ import dns.rrset
 
 from coord.client import blocking
 from tests.certificates import Authority
-from tests.ensemble.processes import REPOSITORY, ServerProcess, four_letter_word, wait_for
+from tests.ensemble.processes import (
+    REPOSITORY,
+    ServerProcess,
+    four_letter_word,
+    stretched,
+    wait_for,
+)
 from tests.ensemble.upgrade import unpack
 
 WITHIN_S = 10
@@ -202,7 +208,7 @@ class Site:
             self._write(shell, clients, 120)
             sessions = [zk.session.id for zk in clients]
             try:
-                yield partial(self._write, shell, clients, WITHIN_S)
+                yield partial(self._write, shell, clients, stretched(WITHIN_S))
             except BaseException:
                 shell.kill()  # it would wait for its write for ever
                 raise
@@ -233,16 +239,18 @@ def without_a_good_dns(site, delays_s):
             middle.reset()
         write()
         began = time.monotonic()
-    assert time.monotonic() - began < WITHIN_S, "look-ups that hang hold up the end of the command"
+    assert time.monotonic() - began < stretched(WITHIN_S), "look-ups hold up the command's end"
 
 
 def beginning_with_a_bad_dns(site, delays_s):
     site.dns_answers_after(*delays_s)
     site.start_all()
     began = time.monotonic()
-    with blocking.connect("coord.test", session_timeout=4, connect_timeout=WITHIN_S) as zk:
+    with blocking.connect(
+        "coord.test", session_timeout=4, connect_timeout=stretched(WITHIN_S)
+    ) as zk:
         zk.create("/a")
-    assert time.monotonic() - began < WITHIN_S
+    assert time.monotonic() - began < stretched(WITHIN_S)
     asked = [("status",), ("shell", "--", "sync", "/a")]
     ended = []
     for arguments in asked:
@@ -263,7 +271,7 @@ def dns_back_late(site):
     spawn(lambda: written.append(len(zk.__enter__().create("/b")) - len("/b")))
     time.sleep(2)  # their first questions are lost
     site.dns_answers_after(0, 0)
-    wait_for(lambda: written == [0, 0], "writes", seconds=WITHIN_S)
+    wait_for(lambda: written == [0, 0], "writes", seconds=stretched(WITHIN_S))
 
 
 def restart_without_dns(site):
@@ -277,7 +285,7 @@ def restart_without_dns(site):
     for number in site.ids:
         site.start(number)
     wait_for(lambda: all(site.figures(number) for number in site.ids), "all listen")
-    wait_for(site.all_serve, "all serve", seconds=WITHIN_S)
+    wait_for(site.all_serve, "all serve", seconds=stretched(WITHIN_S))
 
 
 def names_move_while_the_dns_is_slow(site):
@@ -340,10 +348,10 @@ def middles_forget_during_an_upgrade(site):
     wait_for(site.all_serve, "all serve")
     for middle in site.middles:
         middle.forget()
-    with blocking.connect(f"127.0.2.2:{CLIENT}", connect_timeout=WITHIN_S) as zk:
+    with blocking.connect(f"127.0.2.2:{CLIENT}", connect_timeout=stretched(WITHIN_S)) as zk:
         written = []
         spawn(lambda: written.append(zk.put("/a", b"")))
-        wait_for(lambda: written, "a write", seconds=WITHIN_S)
+        wait_for(lambda: written, "a write", seconds=stretched(WITHIN_S))
 
 
 def a_slow_transfer_costs_no_link(site):

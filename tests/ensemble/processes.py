@@ -55,6 +55,11 @@ def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = P
         time.sleep(POLL_S)
 
 
+def stretched(seconds: float) -> float:
+    """A promised time, longer by the factor by which the machine's cores are overbooked."""
+    return seconds * max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))
+
+
 def reserve_ports(count: int) -> list[int]:
     """Free ports that no other run on this machine picks while this process lives."""
     ports: list[int] = []

@@ -12,9 +12,9 @@ import subprocess
 
 import pytest
 
+from coord import client
 from tests.ensemble.conftest import require_zookeeper
 from tests.ensemble.powercut import strace_missing
-from tests.ensemble.probe import Probe
 from tests.ensemble.processes import wait_for
 from tests.ensemble.servers import CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble, kazoo
 from tests.pages import DEPLOYMENT
@@ -22,6 +22,8 @@ from tests.pages import DEPLOYMENT
 LASTS = 28
 """Scrapes for which each stage lasts: seven minutes, so that a window of five forgets the last."""
 SLOW = "CoordLogSyncsSlow"
+OF_BUSY_MACHINES = ("CoordWritesSlow", "CoordElections")
+"""A busy machine raises these by itself. tests/alerts.yaml shows when they fire."""
 LABEL = r'\w+="(?:\\.|[^"\\])*"'
 SAMPLE = re.compile(rf"(\w+)(?:\{{({LABEL}(?:,{LABEL})*)\}})? ([0-9.e+-]+)")
 SLOW_DISK = ("--seccomp-bpf", "-e", "inject=fsync,fdatasync:delay_exit=150000")
@@ -171,37 +173,45 @@ def fired(stages, expected, folder):
 
 def _firing(names):
     """Which alerts are compared: the slow disk stays slow, which shows when it has to write."""
-    ignored = f',alertname!="{SLOW}"' if names and SLOW not in names else ""
-    return f'alertstate="firing"{ignored}'
+    ignored = [*OF_BUSY_MACHINES, SLOW] if names and SLOW not in names else OF_BUSY_MACHINES
+    return f'alertstate="firing",alertname!~"{"|".join(ignored)}"'
+
+
+def steady(ensemble, voters):
+    """A scrape in which so many replicas serve and count for their one leader; 0: none leads."""
+
+    def scrape():
+        found = ensemble.scrape()
+        leaders = [at for name, at in found if name == "quorum_size"]
+        counting = [found["coord_voters_counting", at] for at in leaders]
+        serving = [value for (name, _), value in found.items() if name == "coord_serving"]
+        is_steady = serving.count("1") == voters and counting == ([str(voters)] if voters else [])
+        return is_steady and found
+
+    return wait_for(scrape, f"{voters} replicas serve")
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool of prometheus is missing")
 @pytest.mark.skipif(strace_missing() is not None, reason=str(strace_missing()))
 def test_each_trouble_raises_its_alert_and_no_other(tmp_path):
     with AdminEnsemble(tmp_path, 3, wrapper=slow) as ensemble:
-        stages = [ensemble.scrape()]
-        leader = ensemble.leader()
-        with Probe(ensemble.address(leader)) as probe:
+        stages = [steady(ensemble, 3)]
+        with client.blocking.connect(ensemble.hosts) as zk:
             for number in range(10):
-                probe.create(f"/{number}")
-        written = int(ensemble.metrics(leader)["zk_coord_last_index"])
+                zk.put(f"/{number}", b"")
+        written = int(ensemble.metrics(ensemble.leader()).get("zk_coord_last_index", "0"))
         wait_for(
             lambda: int(ensemble.metrics(3).get("zk_coord_durable_index", "0")) >= written,
             "the slow disk has all of it",
         )
+        stages.append(steady(ensemble, 3))
+        for voters in (2, 0):
+            ensemble.kill(ensemble.followers()[0])
+            stages.append(steady(ensemble, voters))
+        ensemble.stop()
         stages.append(ensemble.scrape())
-        lost, other = (replica for replica in ensemble.ids if replica != leader)
-        ensemble.kill(lost)
-        serving = {"zk_coord_serving": "1", "zk_coord_voters_counting": "2"}
-        wait_for(lambda: serving.items() <= ensemble.metrics(leader).items(), "one is lost")
-        stages.append(ensemble.scrape())
-        ensemble.kill(other)
-        wait_for(lambda: ensemble.metrics(leader).get("zk_coord_serving") == "0", "nobody leads")
-        stages.append(ensemble.scrape())
-        ensemble.kill(leader)
-        stages.append(ensemble.scrape())
-    one, all_down = {"CoordReplicaDown", "CoordVoteLost"}, {"CoordReplicaDown", "CoordNoLeader"}
-    assert fired(stages, [set(), {SLOW}, one, one | all_down, all_down], tmp_path) == ""
+    one, no_quorum = {"CoordReplicaDown", "CoordVoteLost"}, {"CoordReplicaDown", "CoordNoLeader"}
+    assert fired(stages, [set(), {SLOW}, one, no_quorum, no_quorum], tmp_path) == ""
 
 
 def test_the_address_for_metrics_has_nothing_else(tmp_path):

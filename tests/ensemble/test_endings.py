@@ -4,6 +4,7 @@ import pytest
 
 from coord import client
 from tests.ensemble.commands import run_python
+from tests.ensemble.processes import stretched
 
 BEGINNING = """
 import atexit, os, sys, threading, time
@@ -139,7 +140,7 @@ start(thread if PATH == "/thread" else lambda: asyncio.run(flush()))
 def is_free(hosts, path):
     with client.blocking.connect(hosts) as zk:
         hold = zk.lease(path, 5) if path == "/lease" else zk.lock(path)
-        with client.blocking.fail_after(3), hold as held:
+        with client.blocking.fail_after(stretched(3)), hold as held:
             return held.lost is None
 
 

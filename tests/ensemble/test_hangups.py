@@ -24,11 +24,22 @@ from tests.systems.stubs import python_path
 OPENED = "SIGHUP: the log is opened anew"
 AUTH, DIGEST = "digest:super:test", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 ROTATION = "{log} {{\nrotate 3\n{creation}\npostrotate\nkill -HUP {pid}\nendscript\n}}\n"
+AT_IMPORT = """
+import os, runpy, signal, sys
+
+def hang_up(event, given):
+    if event == "import" and given[0] in ("click", "trio", "lmdb"):
+        os.write(1, b"sent\\n")
+        signal.raise_signal(signal.SIGHUP)
+
+sys.addaudithook(hang_up)
+runpy.run_module("coord", run_name="__main__")
+"""
 
 
 @contextmanager
-def service(folder, *arguments, **environment):
-    command = [sys.executable, "-m", "coord", *arguments]
+def service(folder, *arguments, start=("-m", "coord"), **environment):
+    command = [sys.executable, *start, *arguments]
     process = ServerProcess(command, folder, {"PYTHONPATH": python_path(), **environment})
     process.start()
     try:
@@ -91,9 +102,8 @@ def test_a_replica_reads_certificates_anew_that_look_unchanged(tmp_path):
 
 def test_a_replica_outlives_signals_throughout_its_start(tmp_path):
     ensemble = CoordEnsemble(tmp_path, 1)
-    with service(tmp_path, "serve", ensemble.command(1)[-1]) as process:
-        wait_for(lambda: has_sighup_in("SigCgt", process.pid), "a handler")
-        assert not (tmp_path / "1" / "data").exists(), "it is still at its imports"
+    with service(tmp_path, "serve", ensemble.command(1)[-1], start=("-c", AT_IMPORT)) as process:
+        wait_for(lambda: "sent" in process.output, "a signal amid its imports")
 
         def serves():
             assert process.running, process.output

@@ -57,7 +57,7 @@ def realm(tmp_path_factory):
         kdc.start()
         try:
             login = ("kinit", "-k", "-t", f"{folder}/bob.keytab", "bob")
-            wait_for(lambda: tell(*login, check=False), "a ticket", seconds=20)
+            wait_for(lambda: tell(*login, check=False), "a ticket")
             yield folder
         finally:
             kdc.kill()

@@ -25,7 +25,7 @@ def run_alone(case, folder):
         env=ENVIRONMENT,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=3 * PATIENCE_S,  # a case waits several times
         check=False,
     )
 

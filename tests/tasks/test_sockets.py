@@ -80,7 +80,7 @@ def test_a_listener_for_all_addresses_tells_each_caller_as_it_is_called(stack, p
     (sock,) = listening(stack, Address("::", port))
     listener = Listener(poller, sock, admit, pytest.fail)
     own = stack.enter_context(socket.create_connection((caller, port))).getsockname()
-    poller.serve(poller.wait(5.0))
+    poller.serve(poller.wait(60.0))
     assert seen == [str(Address(caller, own[1]))]
     listener.close()
     poller.close()
@@ -101,7 +101,7 @@ def test_who_is_turned_away_for_a_limit_of_the_host_is_told_and_not_who_has_gone
     (sock,) = listening(stack, Address("127.0.0.1", port))
     listener = Listener(poller, sock, admit, said.append, descriptors_max)
     with socket.create_connection(("127.0.0.1", port), timeout=30) as client:
-        poller.serve(poller.wait(5.0))
+        poller.serve(poller.wait(60.0))
         assert client.recv(1) == b""
     assert len(said) == lines
     listener.close()

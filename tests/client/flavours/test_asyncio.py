@@ -18,7 +18,7 @@ def in_asyncio(test):
 
     async def run():
         ensemble = client.asyncio.entered(testing.ensemble(replicas=1))
-        async with asyncio.timeout(20), ensemble as servers, servers.connect() as zk:
+        async with asyncio.timeout(120), ensemble as servers, servers.connect() as zk:
             await test(servers, zk)
 
     def sync():

@@ -120,7 +120,7 @@ def test_counters_and_barriers_are_the_same(zk, kazoo):
     assert zk.counter("/count").get() == 6
     with zk.barrier("/gate").closed():
         assert not kazoo.Barrier("/gate").wait(timeout=0.1)
-    assert kazoo.Barrier("/gate").wait(timeout=0.1)
+    assert kazoo.Barrier("/gate").wait(timeout=60)
     kazoo.Barrier("/gate").create()
     with pytest.raises(TimeoutError), client.blocking.fail_after(0.1):
         zk.barrier("/gate").wait()

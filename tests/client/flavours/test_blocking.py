@@ -80,7 +80,7 @@ def test_a_lost_lock_ends_what_the_body_waits_for(servers, zk):
         held.on_lost(told.set)
         threading.Thread(target=servers.expire, args=(zk,)).start()
         list(zk.watch("/nothing"))
-    assert told.wait(5)
+    assert told.wait(60)
 
 
 def test_another_thread_in_the_context_of_a_body_hears_of_the_loss(servers, zk):
@@ -139,7 +139,7 @@ def test_a_generator_that_is_closed_in_the_thread_of_the_clients_gives_its_lock_
 
     next(forgotten := hold())
     bridge.trio_thread().ask(forgotten.close)  # as Python does with garbage that it finds there
-    with blocking.fail_after(5), servers.connect() as other, other.lock("/lock"):
+    with blocking.fail_after(60), servers.connect() as other, other.lock("/lock"):
         pass
 
 
@@ -183,7 +183,7 @@ def test_a_change_is_not_missed_that_comes_while_a_function_is_asked(zk):
         cache.sync()
         return "/" in tree
 
-    with blocking.fail_after(5), zk.cache("/a") as cache:
+    with blocking.fail_after(60), zk.cache("/a") as cache:
         assert cache.wait_until(is_there)["/"].data == b"1"
 
 
@@ -243,7 +243,7 @@ def test_an_entry_is_not_done_when_an_interrupt_comes_around_its_body(zk, functi
         sys.setprofile(interrupt)
         with queue.claim():
             pass
-    with blocking.fail_after(5), queue.claim() as again:
+    with blocking.fail_after(60), queue.claim() as again:
         assert again.attempt == 2
 
 

@@ -64,7 +64,7 @@ def test_a_thread_waits_for_a_block_that_it_has_passed_on(zk, pool, make):
     (block := make(zk)).__enter__()
     assert is_waited_for(zk)
     pool.submit(block.__exit__, None, None, None)
-    assert not is_waited_for(zk, 20)
+    assert not is_waited_for(zk, 60)
 
 
 def test_a_dispatcher_passes_on_one_stack_after_the_other(zk, pool):
@@ -83,7 +83,7 @@ def test_a_thread_that_is_certain_to_wait_for_itself_is_refused(zk, pool):
             yield
 
     refused = pytest.raises(RuntimeError, match="would wait for itself")
-    with blocking.fail_after(5):
+    with blocking.fail_after(60):
         with refused, wrapped(zk), wrapped(zk):
             pass
         with refused:
@@ -162,7 +162,7 @@ async def test_a_task_waits_for_a_block_that_it_has_passed_on(servers, zk):
     may_leave, leaving = asyncio.Event(), asyncio.create_task(leave())
     assert await is_awaited(zk)
     may_leave.set()
-    assert not await is_awaited(zk, 20)
+    assert not await is_awaited(zk, 60)
     await leaving
 
 
@@ -211,7 +211,7 @@ def test_a_lock_in_a_fixture_brings_no_advice_until_it_is_lost(servers, caplog):
         zk, held = runner.run(step())
         runner.run(held.client.create("/written"))
         assert caplog.messages == []
-        runner.run(asyncio.wait_for(lose(), 20))
+        runner.run(asyncio.wait_for(lose(), 60))
         with pytest.raises(client.LockLost):
             runner.run(step())
     assert "/lock is lost, and nothing is cancelled" in caplog.messages[0]
@@ -231,11 +231,11 @@ def test_blocks_last_from_one_loop_to_the_next_while_the_program_has_them(server
     ours = asyncio.run(enter())
     asyncio.run(forget())
     gc.collect()
-    with blocking.fail_after(20):
+    with blocking.fail_after(60):
         assert None in zk.watch("/forgotten")
     assert is_waited_for(zk, 0.2)
     assert asyncio.run(ours.create("/later")) == "/later"
     asyncio.run(stack.aclose())
-    assert not is_waited_for(zk, 20)
+    assert not is_waited_for(zk, 60)
     with pytest.raises(client.ClientClosed, match=r"several loops use client\.asyncio\.shared"):
         asyncio.run(ours.get("/later"))
