@@ -56,7 +56,7 @@ class Conditions:
     heartbeat_ms: int = 400
     """Rarer than in a real ensemble: that takes less of the machine which runs this."""
     window_pause_ms: int = 60_000
-    """At most so long after a collision the next window is opened (`coord.consensus.windows`)."""
+    """At most so long after a collision the next window is opened (`coord.consensus.fast_path`)."""
 
 
 def overwrite(xid: int) -> bytes:

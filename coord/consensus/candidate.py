@@ -23,14 +23,13 @@ from typing import ClassVar, Final
 
 from coord.consensus import checks
 from coord.consensus.configuration import Configuration
-from coord.consensus.forced import Word, forced_entries
+from coord.consensus.fast_forced import forced_entries, promised_words
 from coord.consensus.history import PartialHistory
-from coord.consensus.log import ORIGIN, LogEntry
+from coord.consensus.log import ORIGIN
 from coord.consensus.membership import Membership
 from coord.consensus.messages import (
     Fetch,
     History,
-    LogPrefix,
     Message,
     Prepare,
     PreVote,
@@ -38,7 +37,6 @@ from coord.consensus.messages import (
     Promise,
     Refusal,
     TimeoutNow,
-    VotersPromise,
 )
 from coord.consensus.role import Change, Follow, Lead, NodeState, Role, RoleName
 
@@ -61,9 +59,9 @@ class PreVoteRound:
             ensemble=node.membership.ensemble,
             disk_id=node.settings.disk_id,
             nonce=node.draw(1, NONCE_MAX),
-            empty=node.journal.last.index == ORIGIN.index,
+            empty=node.journal.log.last.index == ORIGIN.index,
             succeeds=succeeds,
-            configuration=node.journal.configuration_known,
+            configuration=node.journal.configurations.committed_index,
         )
 
     def send(self) -> None:
@@ -111,7 +109,7 @@ class CandidateRole(Role):
             ensemble=node.membership.ensemble,
             epoch=self.epoch,
             disk_id=node.settings.disk_id,
-            configuration=node.journal.configuration_known,
+            configuration=node.journal.configurations.committed_index,
         )
         for peer in self._voters:
             node.outbox.send_when_durable(peer, self._prepare)
@@ -209,24 +207,21 @@ class CandidateRole(Role):
         if not self._is_elected(membership):
             self._ask_also(membership)
             return None
-        forced = self._forced(membership, highest[0])
-        return None if forced is None else Lead(self._history, promises, committed, tuple(forced))
+        return self._lead(membership, highest[0], promises, committed)
 
-    def _forced(self, membership: Membership, epoch: int) -> list[LogEntry] | None:
-        """Return what votes force behind the best history; None: more promises are needed (C6)."""
-        journal, electorate = self._node.journal, membership.electorates[-1]
-        after = LogPrefix(journal.last.index, journal.last.chain)
-        if self._history is not None:
-            after = self._history.tip
-        words = {self._node.disk: Word()}
-        if journal.current_epoch == epoch:
-            words[self._node.disk] = Word(journal.votes, not journal.lacks_votes)
-        for peer, promise in self._promises.items():
-            if promise.is_whole:
-                words[peer, promise.disk_id] = Word()
-                if promise.current_epoch == epoch and isinstance(promise, VotersPromise):
-                    words[peer, promise.disk_id] = Word(promise.entries, promise.are_all)
-        return forced_entries(electorate, after, words)
+    def _lead(
+        self, membership: Membership, epoch: int, promises: dict[int, Promise], committed: int
+    ) -> Lead | None:
+        """Lead with the best history, which is of this epoch; None: more promises are needed."""
+        journal = self._node.journal
+        best = self._history or PartialHistory(journal.log.end)
+        if membership.system.replicates_fast is None:
+            return Lead(best.entries, best.tip.index, promises, committed)
+        words = promised_words(self._node.disk, journal, promises, epoch)  # C6
+        forced = forced_entries(membership.electorates[-1], best.tip, words)
+        if forced is None:
+            return None
+        return Lead(best.entries + forced, best.tip.index + len(forced), promises, committed)
 
     def _is_elected(self, membership: Membership) -> bool:
         """Whether these promises would do, if this membership were in force (C2, C4)."""
@@ -252,15 +247,14 @@ class CandidateRole(Role):
             known.append(self._promises[self._source].marks[-1].index)
         else:
             ends = [promise.marks[-1] for promise in self._promises.values()]
-            known += [mark.index for mark in ends if journal.holds(mark)]
+            known += [mark.index for mark in ends if journal.log.holds(mark)]
         return max(known)
 
     def _in_force(self, committed: int) -> tuple[Configuration, ...]:
         """What is in force in the best history."""
-        journal, history = self._node.journal, self._history
-        if history is None:
-            return journal.in_force_after(journal.last.index, (), committed)
-        return journal.in_force_after(history.start.index, history.entries, committed)
+        journal = self._node.journal
+        best = self._history or PartialHistory(journal.log.end)
+        return journal.configurations.in_force_after(best.start.index, best.entries, committed)
 
     def _ask_also(self, membership: Membership) -> None:
         """Ask those whom only the best history names (C2)."""
@@ -279,11 +273,11 @@ class CandidateRole(Role):
         if not self._is_fetching or sender != self._source:
             return None
         journal, before = self._node.journal, message.before
-        has_all = before.index == message.last_index and journal.holds(before)
+        has_all = before.index == message.last_index and journal.log.holds(before)
         if not message.entries and not has_all:  # its log begins behind ours
             return self._yield()
         if self._history is None:
-            if not journal.holds(before):
+            if not journal.log.holds(before):
                 return None
             self._history = PartialHistory(before)
         reached = self._history.tip.index

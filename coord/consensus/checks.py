@@ -28,14 +28,9 @@ must promise.
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
-from typing import Final
 
 from coord.consensus.epochs import owner_of
-from coord.consensus.membership import Disk, Electorate, Membership
-from coord.quorums.expression import mask_of
-
-UNTOLD: Final = 0
-"""Stands for the chain of an entry that nobody has told of."""
+from coord.consensus.membership import Disk, Membership
 
 
 def promise_suffices(membership: Membership, promisers: AbstractSet[Disk]) -> bool:
@@ -72,20 +67,6 @@ def commit_reaches(membership: Membership, stored: dict[Disk, int]) -> int:
 def pair_commits(membership: Membership, one: Disk, other: Disk) -> bool:
     """Tell whether what two disks have stored is committed; the leader asks at each write."""
     return commit_reaches(membership, {one: 0, other: 0}) == 0
-
-
-def may_be_decided(electorate: Electorate, voted: dict[Disk, int], silent: int) -> set[int]:
-    """Return the chains for which a fast quorum has voted, if the silent voted likewise.
-
-    `voted`: for what each disk has voted in one place of the log. `silent`: the mask of the voters
-    of whom that is not known; 0 where it matters what is decided already. UNTOLD is among the
-    chains where the silent may have decided something by themselves.
-    """
-    fast = electorate.system.replicates_fast
-    masks = {UNTOLD: silent}
-    for disk, chain in voted.items():
-        masks[chain] = masks.get(chain, silent) | mask_of(electorate.among((disk,)))
-    return {chain for chain, mask in masks.items() if fast is not None and fast.holds(mask)}
 
 
 def keeps_leading(membership: Membership, in_contact: AbstractSet[Disk]) -> bool:

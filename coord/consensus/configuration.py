@@ -112,7 +112,7 @@ class Configuration:
     @property
     def ends_change(self) -> bool:
         """Whether it says nothing new: it proves that the one before it is committed."""
-        before = replaced_by(self)
+        before = predecessor(self)
         return before is not None and before.alone == self.alone
 
     @property
@@ -167,7 +167,7 @@ def has_replaced(ensemble: int, other: int) -> bool:
     return ensemble < 0 and ensemble % 2 == 1 and (other > 0 or ensemble > other)
 
 
-def replaced_by(newest: Configuration) -> Configuration | None:
+def predecessor(newest: Configuration) -> Configuration | None:
     """Return the one before it; how that one follows others is not known any more."""
     succession = newest.succession
     if succession is None or not succession.replaced:
@@ -177,30 +177,3 @@ def replaced_by(newest: Configuration) -> Configuration | None:
         return before
     follows = Succession(succession.before, 0, b"", is_joint=False)
     return attrs.evolve(before, follows=jute.encode(follows))
-
-
-def named_before(newest: Configuration, replica: int) -> bool:
-    """Tell whether it names a replica, or one does that it replaced."""
-    each: Configuration | None = newest
-    while each is not None:
-        if each.member(replica) is not None:
-            return True
-        each = replaced_by(each)
-    return False
-
-
-def leaving(newest: Configuration, *, is_committed: bool) -> Configuration | None:
-    """Return whose members hear on, and may lead, though it is in force no more.
-
-    The change that replaced it is not over: its end is not in the log, or not committed.
-    """
-    if newest.is_joint:
-        return replaced_by(newest) if is_committed else None
-    begun = replaced_by(newest) if newest.ends_change and not is_committed else None
-    return None if begun is None else replaced_by(begun)
-
-
-def in_force(newest: Configuration, *, is_committed: bool) -> tuple[Configuration, ...]:
-    """Return the configurations in force, the newest last, where this one ends a log (G2)."""
-    before = replaced_by(newest)
-    return (newest,) if is_committed or not newest.is_joint or before is None else (before, newest)

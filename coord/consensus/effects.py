@@ -108,4 +108,4 @@ class PendingPersist:
         self.snapshot = persist.snapshot
         self.hard = hard
         self.last_index = last_index
-        self.unstored_bytes = size
+        self.size = size

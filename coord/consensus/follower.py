@@ -23,8 +23,6 @@ F8. What takes the place of its votes it acknowledges to all voters, and counts 
 
 from typing import ClassVar, Final
 
-import attrs
-
 from coord.consensus import checks
 from coord.consensus.candidate import PreVoteRound
 from coord.consensus.effects import InstalledSnapshot
@@ -47,7 +45,6 @@ from coord.consensus.messages import (
     Promise,
     Propose,
     TimeoutNow,
-    VotersPromise,
 )
 from coord.consensus.role import Change, NodeState, Role, RoleName, Stand
 
@@ -63,6 +60,7 @@ class FollowerRole(Role):
     def __init__(self, node: NodeState, wait_ms: int) -> None:
         self._node = node
         self._journal = node.journal
+        self._log = node.journal.log
         self.epoch = node.journal.promised
         self.deadline_ms = node.now_ms + wait_ms
         self._leader: int | None = None
@@ -146,7 +144,7 @@ class FollowerRole(Role):
     def _take_proposal(self, sender: int, message: Propose) -> None:
         self._leader = sender
         self._initial = message.initial
-        if self._journal.unstored_bytes > 2 * self._node.settings.limits.window:
+        if self._log.unstored_bytes > 2 * self._node.settings.limits.window:
             return  # a slow disk: the leader will send it again
         if self._is_adopted:
             self._append(message)
@@ -156,23 +154,21 @@ class FollowerRole(Role):
         self._owes_ack = True
 
     def _append(self, message: Propose) -> None:
-        journal, before = self._journal, message.before
-        if journal.votes:
-            self._owes_all = True
-            journal.settle(before)
-        last = journal.last
-        if before.index > last.index:
+        log, before = self._log, message.before
+        if self._journal.confirm_votes(before):
+            self._owes_all = True  # F8
+        if before.index > log.last.index:
             return
-        if before.index >= journal.base.index:
-            require(journal.holds(before), "F1: logs of one epoch are prefixes of one")
-        entries = message.entries[last.index - before.index :]
+        if before.index >= log.base.index:
+            require(log.holds(before), "F1: logs of one epoch are prefixes of one")
+        entries = message.entries[log.last.index - before.index :]
         if entries:
-            journal.append(whole_run(LogPrefix(last.index, last.chain), entries))
+            self._journal.append(whole_run(log.end, entries))
 
     def _gather(self, message: Propose) -> None:
         history = self._history
         if history is None:
-            if not self._journal.holds(message.before):
+            if not self._log.holds(message.before):
                 return
             history = self._history = PartialHistory(message.before)
         history.offer(message.before, message.entries)
@@ -200,9 +196,9 @@ class FollowerRole(Role):
             return
         leader, index = self._leaders_stored
         is_adopted = journal.durable.current_epoch == self.epoch
-        if is_adopted and min(journal.durable_index, index) > journal.commit_index:
+        if is_adopted and min(journal.log.durable_index, index) > journal.commit_index:
             stored = {**self._others_stored, leader: index}
-            stored[self._node.disk] = journal.durable_index
+            stored[self._node.disk] = journal.log.durable_index
             reached = checks.commit_reaches(self._node.membership, stored)
             journal.commit(min(reached, index))  # L6
 
@@ -230,16 +226,16 @@ class FollowerRole(Role):
 
     def _answer_fetch(self, sender: int, message: Fetch) -> None:
         """Give a candidate what it lacks of our history, which does not change meanwhile (F4)."""
-        journal = self._journal
+        log = self._log
         if self._is_adopted:
             return
-        shared = next((mark for mark in message.marks if journal.holds(mark)), None)
+        shared = next((mark for mark in message.marks if log.holds(mark)), None)
         entries: tuple[LogEntry, ...] = ()
-        if shared is not None and shared.index < journal.last.index:
+        if shared is not None and shared.index < log.last.index:
             bytes_max = self._node.settings.limits.message
-            entries = journal.entries(shared.index + 1, journal.last.index, bytes_max)
-        before = shared or LogPrefix(journal.base.index, journal.base.chain)
-        self._node.outbox.send(sender, History(self.epoch, before, journal.last.index, entries))
+            entries = log.entries(shared.index + 1, log.last.index, bytes_max)
+        before = shared or LogPrefix(log.base.index, log.base.chain)
+        self._node.outbox.send(sender, History(self.epoch, before, log.last.index, entries))
 
     def _promise(self, answered_round: int) -> Promise:
         current_epoch, last_index = self._journal.rank
@@ -252,21 +248,18 @@ class FollowerRole(Role):
             marks=self._journal.marks(),
             owed=0 if self._journal.owed is None else self._journal.owed.index,
         )
-        votes, are_all = self._journal.votes, not self._journal.lacks_votes
-        if answered_round or (not votes and are_all):
-            return promise
-        said = attrs.asdict(promise, recurse=False)
-        return VotersPromise(**said, entries=tuple(votes), are_all=are_all)
+        votes = self._journal.votes
+        return promise if answered_round or votes is None else votes.added_to(promise)
 
     @property
     def _stored_index(self) -> int:
         adopted = self._journal.durable.current_epoch == self.epoch
-        return self._journal.durable_index if adopted else -1
+        return self._log.durable_index if adopted else -1
 
     @property
     def _gathered_index(self) -> int:
         if self._is_adopted:
-            return self._journal.last.index
+            return self._log.last.index
         return -1 if self._history is None else self._history.tip.index
 
     # Time and connections
@@ -304,7 +297,7 @@ class FollowerRole(Role):
         journal = self._journal
         if snapshot.index <= journal.commit_index:
             return False
-        is_needed = not journal.holds(LogPrefix(snapshot.index, snapshot.chain))
+        is_needed = not journal.log.holds(LogPrefix(snapshot.index, snapshot.chain))
         if is_needed and self._is_ahead(snapshot):
             return False
         if is_needed:
@@ -323,7 +316,7 @@ class FollowerRole(Role):
         An adopted log holds what earlier ones have committed, as far as it goes. Who lacks its
         state may be sent such a tree by a leader that follows another one by now.
         """
-        is_later = snapshot.epoch > self.epoch or snapshot.index <= self._journal.last.index
+        is_later = snapshot.epoch > self.epoch or snapshot.index <= self._log.last.index
         return self._is_adopted and is_later
 
     def flush(self) -> None:
@@ -336,7 +329,7 @@ class FollowerRole(Role):
         disk_id = self._node.settings.disk_id
         gathered = self._gathered_index
         if self._is_adopted:
-            ack = Ack(self.epoch, disk_id, self._journal.last.index, gathered)
+            ack = Ack(self.epoch, disk_id, self._log.last.index, gathered)
             for peer in self._node.membership.other_voters if tells_all else (self._leader,):
                 self._node.outbox.send_when_durable(peer, ack)
         else:

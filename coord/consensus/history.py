@@ -7,7 +7,7 @@ of the one log that ends at its last entry.
 
 from collections.abc import Sequence
 
-from coord.consensus.journal import ENTRY_OVERHEAD
+from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.log import LogEntry, follows
 from coord.consensus.messages import LogPrefix
 

@@ -34,8 +34,8 @@ import attrs
 from coord.consensus import checks
 from coord.consensus.candidate import PreVoteRound
 from coord.consensus.configuration import Configuration
+from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.invariants import require
-from coord.consensus.journal import ENTRY_OVERHEAD
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.membership import Disk, Electorate
 from coord.consensus.messages import (
@@ -119,14 +119,15 @@ class LeaderRole(Role):
     def __init__(self, node: NodeState, lead: Lead) -> None:
         self._node = node
         self._journal = node.journal
+        self._log = node.journal.log
         self.epoch = node.journal.promised
         self.is_resigning = False
         self._is_established = False
         self._is_quorate = True
         self._begin_history(lead)
-        self._initial = self._journal.last.index
+        self._initial = self._log.last.index
         self._replication = Replication(node, self.epoch, self._initial)
-        self._progress = self._replication.progress
+        self.progress = self._replication.progress
         self._births = {node.settings.id: node.settings.disk_id}
         self._stored: dict[Disk, int] = {}
         self._contact_ms: dict[Disk, int] = {}
@@ -140,8 +141,7 @@ class LeaderRole(Role):
         self._barriers = ReadIndex()
         self._shown = 0
         """So far our disk has the log, as others were told."""
-        self.awaited = 0
-        """Up to here, followers tell each other what they have stored (F8 of `follower`)."""
+        self._announced_until = 0
         self._renewal: PreVoteRound | None = None
         self._heir = 0
         """Who alone is to lead next; 0: anybody."""
@@ -162,10 +162,7 @@ class LeaderRole(Role):
         disk_ids = {peer: promise.disk_id for peer, promise in lead.promises.items()}
         disk_ids[node.settings.id] = node.settings.disk_id
         is_founding = node.membership.is_founding
-        end, entries = journal.last.index, lead.forced
-        if lead.history is not None:
-            end, entries = lead.history.tip.index, (*lead.history.entries, *lead.forced)
-        journal.adopt(self.epoch, entries, end + len(lead.forced))
+        journal.adopt(self.epoch, lead.entries, lead.end)
         if is_founding:
             journal.append_new(EntryKind.CONFIGURATION, self._genesis(disk_ids).encode())
         else:
@@ -215,11 +212,6 @@ class LeaderRole(Role):
         return self.is_established and not self.is_resigning
 
     @property
-    def greatest_stored(self) -> int:
-        """How far the log goes that anybody has."""
-        return max(self._stored.values(), default=0)
-
-    @property
     def peers(self) -> tuple[PeerStatus, ...]:
         """What is known of the other members."""
         membership = self._node.membership
@@ -233,14 +225,14 @@ class LeaderRole(Role):
                 counts=membership.counts(peer, self._births.get(peer, -1)),
                 disk_id=self._births.get(peer, 0),
             )
-            for peer, progress in self._progress.items()
+            for peer, progress in self.progress.items()
         )
 
     @property
     def has_room(self) -> bool:
         """More may be proposed: others commit without this disk, but its queue is in memory."""
         limit = self._node.settings.limits.uncommitted
-        return self._uncommitted_bytes < limit and self._journal.unstored_bytes < limit
+        return self._uncommitted_bytes < limit and self._log.unstored_bytes < limit
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
@@ -250,7 +242,7 @@ class LeaderRole(Role):
     def change(self, configuration: Configuration) -> int:
         """Append a configuration and return its index (L7); raises ChangeRefusedError."""
         require(self.is_established, "L2: nothing is proposed before the leader is established")
-        if not self._journal.may_change_configuration:
+        if not self._journal.configurations.may_change:
             raise ChangeRefusedError("another change is under way")
         if reason := self.why_not(configuration):
             raise ChangeRefusedError(reason)
@@ -258,11 +250,9 @@ class LeaderRole(Role):
         self._replication.follow_members()
         return index
 
-    def skip(self, decided: Mapping[Disk, int]) -> None:
-        """Do not send what these disks have voted for up to an index."""
-        for (peer, _disk_id), index in decided.items():
-            if peer in self._progress:
-                self._progress[peer].skip(index)
+    def announce_stored(self, until: int) -> None:
+        """Tell all members how far the leader's disk is, until an index is committed (F8)."""
+        self._announced_until = until
 
     def why_not(self, configuration: Configuration) -> str:
         """Say which voters are missing to a replication quorum of a configuration; "": none.
@@ -272,12 +262,12 @@ class LeaderRole(Role):
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
         since_ms = self._node.now_ms - self._node.settings.election_ms
-        least = self._journal.last.index - BEHIND_MAX
+        least = self._log.last.index - BEHIND_MAX
         near = {
             disk
             for disk, at_ms in self._contact_ms.items()
             if at_ms > since_ms and self._stored.get(disk, -1) >= max(least, self._initial)
-            if disk[0] in self._progress and self._progress[disk[0]].flow is Flow.ENTRIES
+            if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
         }
         missing = voters.system.missing_for_replication(voters.among({self._node.disk, *near}))
         return f"it could not replicate: {missing} is missing or behind" if missing else ""
@@ -308,7 +298,7 @@ class LeaderRole(Role):
 
     def receive(self, sender: int, message: Message) -> Change | None:
         """Handle a message of the leader's epoch."""
-        progress = self._progress.get(sender)
+        progress = self.progress.get(sender)
         if progress is None:
             return None
         match message:
@@ -361,10 +351,10 @@ class LeaderRole(Role):
         if not self._is_of_this_disk(progress, message.disk_id):
             return
         progress.answer(message)
-        base = self._journal.base.index
+        base = self._log.base.index
         may_begin = progress.flow is Flow.UNKNOWN or message.gathered >= base
         if progress.flow is not Flow.ENTRIES and message.gathered >= 0 and may_begin:
-            progress.begin(min(message.gathered, self._journal.last.index), message.round)
+            progress.begin(min(message.gathered, self._log.last.index), message.round)
         disk = progress.peer, message.disk_id
         self._contact_ms[disk] = progress.contact_ms
         self._answered[disk] = progress.answered_round
@@ -386,14 +376,14 @@ class LeaderRole(Role):
             if not checks.synchronisation_suffices(membership, self._stored, self._initial):
                 return
             self._is_established = True
-        while self._journal.commit_index < self._journal.last.index:
+        while self._journal.commit_index < self._log.last.index:
             self._journal.commit(checks.commit_reaches(membership, self._stored))
             if self._node.membership is membership:
                 break
             # A configuration is committed: the quorums of the one before it are needed no more.
             membership = self._node.membership
-        if self._journal.owes_end_of_change:
-            newest = self._journal.configuration
+        if self._journal.configurations.needs_final_entry:
+            newest = self._journal.configurations.newest
             assert newest is not None
             self._note(self._journal.append_configuration(newest.alone))
         queue = self._uncommitted
@@ -404,19 +394,19 @@ class LeaderRole(Role):
         """Count our own disk, once it holds the epoch (L3)."""
         self._disk_ms = self._node.now_ms
         if self._journal.durable.current_epoch == self.epoch:
-            self._stored[self._node.disk] = self._journal.durable_index
+            self._stored[self._node.disk] = self._log.durable_index
             self._advance()
             self._show_stored()
         return None
 
     def _show_stored(self) -> None:
         """Tell what our disk has to those who count it: with their own (F7), or others' (F8)."""
-        index = self._journal.durable_index
+        index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
             return
         message = Ack(self.epoch, self._node.settings.disk_id, stored=index, gathered=index)
-        is_awaited = self.awaited > self._journal.commit_index
-        for progress in self._progress.values():
+        is_awaited = self._announced_until > self._journal.commit_index
+        for progress in self.progress.values():
             completes = self._completes(progress.peer)
             if progress.flow is Flow.ENTRIES and (completes or is_awaited):
                 self._node.outbox.send(progress.peer, message)
@@ -442,11 +432,11 @@ class LeaderRole(Role):
             self.is_resigning = False
             if self._called is not None:
                 self._in_vain.add(self._called)
-        if node.journal.may_change_configuration and not node.membership.is_voter:
+        if node.journal.configurations.may_change and not node.membership.is_voter:
             self.resign()  # a change has removed this replica, and is over (L7)
         if not self.is_resigning and self._stands_still():
             self.resign()  # L8
-        if not self.is_resigning and any(p.is_fenced for p in self._progress.values()):
+        if not self.is_resigning and any(p.is_fenced for p in self.progress.values()):
             self._renew()
         self._beat()
         is_won = self._renewal is not None and self._renewal.is_won
@@ -473,20 +463,20 @@ class LeaderRole(Role):
 
     def connected(self, peer: int, disk_id: int) -> None:
         """Ask a member what it has."""
-        if peer in self._progress and self._is_of_this_disk(self._progress[peer], disk_id):
-            self._progress[peer].pause()
+        if peer in self.progress and self._is_of_this_disk(self.progress[peer], disk_id):
+            self.progress[peer].pause()
             self._node.outbox.send(peer, self._heartbeat_message())
 
     def disconnected(self, peer: int) -> Change | None:
         """Send a member no entries until it is back."""
-        if peer in self._progress:
-            self._progress[peer].pause()
+        if peer in self.progress:
+            self.progress[peer].pause()
         return None
 
     def transfer_ended(self, peer: int) -> None:
         """Learn from the member what it has, now that its snapshot came or failed."""
-        if peer in self._progress and self._progress[peer].flow is Flow.SNAPSHOT:
-            self._progress[peer].pause()
+        if peer in self.progress and self.progress[peer].flow is Flow.SNAPSHOT:
+            self.progress[peer].pause()
             # What it said in this round, before the end, would have it sent another one.
             asked = self._node.outbox.snapshots
             asked[:] = [each for each in asked if each.peer != peer]
@@ -514,15 +504,15 @@ class LeaderRole(Role):
         Their disks must not hang, too: to promise takes one that works.
         """
         node, committed = self._node, self._journal.commit_index
-        if self._journal.durable_index >= committed:
+        if self._log.durable_index >= committed:
             self._disk_ms = node.now_ms
         is_late = node.now_ms - self._disk_ms > node.settings.election_ms
-        is_full = self._journal.unstored_bytes >= node.settings.limits.uncommitted
+        is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
         able = {disk for disk in self._near() if self._stored.get(disk, -1) >= committed}
         return is_late and is_full and checks.promise_suffices(node.membership, able)
 
     def _renew(self) -> None:
-        for progress in self._progress.values():
+        for progress in self.progress.values():
             progress.is_fenced = False
         self._renewal = PreVoteRound(self._node, succeeds=self.epoch)
         self._renewal.send()
@@ -537,7 +527,7 @@ class LeaderRole(Role):
         self._round += 1
         self._barriers.ask(self._round)
         message = self._heartbeat_message()
-        for progress in self._progress.values():
+        for progress in self.progress.values():
             progress.mark(self._round)
             self._node.outbox.send(progress.peer, message)
 
@@ -587,7 +577,7 @@ class LeaderRole(Role):
         best = max(untried, key=lambda disk: self._stored[disk], default=None)
         if best is None:
             return
-        if self._stored[best] >= self._journal.last.index or now_ms >= self._catch_up_ms:
+        if self._stored[best] >= self._log.last.index or now_ms >= self._catch_up_ms:
             self._called = best
             self._node.outbox.send(best[0], TimeoutNow(self.epoch))
             self._resign_ms = now_ms + 2 * settings.heartbeat_ms

@@ -5,7 +5,7 @@ names: an epoch has one owner and is used in one life of that owner, and the ent
 never change. So a message from the past is either still true or names an epoch that is over.
 """
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, get_args
 
 from coord import jute
 from coord.consensus.log import LogEntry
@@ -374,6 +374,9 @@ class FinalWord:
     """It has lost none of these votes."""
 
 
+WindowMessage = OpenWindow | Offer | Vote | CloseWindow | FinalWord
+"""The messages of the fast path."""
+
 Message = (
     PreVote
     | PreVoteReply
@@ -390,40 +393,11 @@ Message = (
     | TimeoutNow
     | Lost
     | FoundEntries
-    | OpenWindow
-    | Offer
-    | Vote
-    | CloseWindow
-    | FinalWord
+    | WindowMessage
     | VotersPromise
 )
 
-MESSAGES: dict[int, type[Message]] = {
-    cls.TAG: cls
-    for cls in (
-        PreVote,
-        PreVoteReply,
-        Prepare,
-        Promise,
-        Refusal,
-        Fetch,
-        History,
-        Propose,
-        Ack,
-        Commit,
-        Heartbeat,
-        HeartbeatReply,
-        TimeoutNow,
-        Lost,
-        FoundEntries,
-        OpenWindow,
-        Offer,
-        Vote,
-        CloseWindow,
-        FinalWord,
-        VotersPromise,
-    )
-}
+MESSAGES: dict[int, type[Message]] = {cls.TAG: cls for cls in get_args(Message)}
 """Every message by its tag."""
 
 

@@ -19,6 +19,7 @@ from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import Configuration
 from coord.consensus.effects import NOTHING, Effects, InstalledSnapshot
 from coord.consensus.epochs import epoch_above
+from coord.consensus.fast_path import FastPath
 from coord.consensus.follower import FollowerRole
 from coord.consensus.invariants import require
 from coord.consensus.journal import Journal
@@ -27,10 +28,8 @@ from coord.consensus.log import DiskProgress, LogEntry, LogReader
 from coord.consensus.membership import Disk, Membership
 from coord.consensus.messages import (
     Ack,
-    CloseWindow,
     Commit,
     Fetch,
-    FinalWord,
     FoundEntries,
     Heartbeat,
     HeartbeatReply,
@@ -38,8 +37,6 @@ from coord.consensus.messages import (
     LogPrefix,
     Lost,
     Message,
-    Offer,
-    OpenWindow,
     Prepare,
     PreVote,
     PreVoteReply,
@@ -47,13 +44,20 @@ from coord.consensus.messages import (
     Propose,
     Refusal,
     TimeoutNow,
-    Vote,
 )
-from coord.consensus.opening import WindowKeeper
 from coord.consensus.repair import LogRepair
-from coord.consensus.role import Change, Follow, Lead, NodeState, PeerStatus, Role, RoleName, Stand
+from coord.consensus.role import (
+    Change,
+    Follow,
+    Lead,
+    NodeState,
+    PeerStatus,
+    Role,
+    RoleName,
+    Stand,
+    WindowCounts,
+)
 from coord.consensus.settings import NodeSettings, Recovered
-from coord.consensus.windows import Voting, WindowCounts
 
 START_MS: Final = 60_000
 """After so long a replica has met the others, as far as they are there."""
@@ -86,10 +90,12 @@ class Node:
         self._settings = settings
         self._started_ms = now_ms
         self._journal = Journal(recovered, log, settings.limits.tail)
+        self._log = self._journal.log
+        self._configurations = self._journal.configurations
         self._state = NodeState(settings, self._journal, draw, now_ms)
         self._repair = LogRepair(self._state)
-        self._voting = Voting(self._state)
-        self._keeper: WindowKeeper | None = None
+        self._fast = None if self._journal.votes is None else FastPath(self._state)
+        """None until this replica takes part in the fast path, which needs `F=` in the quorums."""
         self._outbox = self._state.outbox
         self._applied_index = recovered.applied_index
         self.may_apply = True
@@ -152,12 +158,12 @@ class Node:
     @property
     def last_index(self) -> int:
         """Where the log ends, durable or not."""
-        return self._journal.last.index
+        return self._log.last.index
 
     @property
     def durable_index(self) -> int:
         """Where the log ends on the disk."""
-        return self._journal.durable_index
+        return self._log.durable_index
 
     @property
     def adopted_epoch(self) -> int:
@@ -169,31 +175,31 @@ class Node:
 
         That of the very last one always is.
         """
-        last = self._journal.last
-        recent = [(entry.index, entry.epoch) for entry in self._journal.in_memory(count)]
+        last = self._log.last
+        recent = [(entry.index, entry.epoch) for entry in self._log.in_memory(count)]
         newest = recent or [(last.index, last.epoch)]
         return tuple(item for item in newest if item[0] > self._journal.commit_index)
 
     @property
     def base_index(self) -> int:
         """The entry just below the first one that can be read."""
-        return self._journal.base.index
+        return self._log.base.index
 
     def holds(self, snapshot: InstalledSnapshot) -> bool:
         """Whether the log goes on from the snapshot: its last entry is there, or the base."""
-        return self._journal.holds(LogPrefix(snapshot.index, snapshot.chain))
+        return self._log.holds(LogPrefix(snapshot.index, snapshot.chain))
 
     def has_stored(self, snapshot: InstalledSnapshot) -> bool:
         """Whether it does, and that entry is committed, and durable here."""
         journal = self._journal
-        reached = min(journal.commit_index, journal.durable_index)
-        is_reached = snapshot.index <= reached and not journal.is_installing
+        reached = min(journal.commit_index, journal.log.durable_index)
+        is_reached = snapshot.index <= reached and not journal.log.is_installing
         return is_reached and self.holds(snapshot)
 
     @property
     def configuration(self) -> Configuration | None:
         """The configuration that rules: the newest in the log; None before the founding."""
-        return self._journal.configuration
+        return self._configurations.newest
 
     @property
     def membership(self) -> Membership:
@@ -218,7 +224,7 @@ class Node:
     @property
     def can_propose(self) -> bool:
         """`propose` would take a batch now."""
-        return self._takes_proposals and (self._keeper is None or not self._keeper.is_busy)
+        return self._takes_proposals and (self._fast is None or not self._fast.holds_log)
 
     @property
     def _takes_proposals(self) -> bool:
@@ -233,13 +239,13 @@ class Node:
         Or in a moment: where a window is open it refuses, and ends that first. Not from a leader
         that the last one has removed: it hands over.
         """
-        is_over = self._journal.may_change_configuration
+        is_over = self._configurations.may_change
         return self._takes_proposals and is_over and self._state.membership.is_voter
 
     @property
     def is_settled(self) -> bool:
         """No change of the configuration is under way, as far as is known here."""
-        return self._journal.may_change_configuration
+        return self._configurations.may_change
 
     @property
     def ensemble(self) -> int:
@@ -257,7 +263,7 @@ class Node:
 
         It looks for the other members first: they may still have an older one.
         """
-        is_new = self._journal.last.index == self._journal.base.index
+        is_new = self._log.last.index == self._log.base.index
         return is_new and self._votes_alone and bool(self._state.membership.others)
 
     @property
@@ -276,13 +282,13 @@ class Node:
 
     def counts_before(self, replica: int, disk_id: int) -> bool:
         """Tell whether a disk counted in all that the present change replaces, too."""
-        older = [*self._journal.in_force[:-1], self._journal.leaving]
+        older = [*self._configurations.in_force[:-1], self._configurations.leaving]
         return all((replica, disk_id) in each.electorate[1] for each in older if each is not None)
 
     @property
     def has_joined(self) -> bool:
         """A configuration that is known here names this replica."""
-        return self._journal.has_named(self._state.settings.id)
+        return self._configurations.has_named(self._state.settings.id)
 
     @property
     def has_left(self) -> bool:
@@ -290,8 +296,8 @@ class Node:
 
         One that joins reads first of a time when it was no member, or when its id was removed.
         """
-        configuration, own_id = self._journal.configuration, self._state.settings.id
-        is_known = self._journal.may_change_configuration and not self._role.is_behind
+        configuration, own_id = self._configurations.newest, self._state.settings.id
+        is_known = self._configurations.may_change and not self._role.is_behind
         if configuration is None or not is_known:
             return False
         leads = isinstance(self._role, LeaderRole) and self._state.seen_epoch <= self._role.epoch
@@ -308,7 +314,7 @@ class Node:
     def is_idle(self) -> bool:
         """Everything that this replica has stored or voted for is committed and handed out."""
         journal = self._journal
-        is_done = self._applied_index == journal.last.index and not journal.votes
+        is_done = self._applied_index == journal.log.last.index and not journal.voted
         return is_done and self._role.is_established and not self.is_resigning
 
     @property
@@ -329,7 +335,7 @@ class Node:
     def progress(self) -> DiskProgress:
         """Return how far this replica has come: nobody was told of more."""
         journal = self._journal
-        end = journal.owed or journal.last
+        end = journal.owed or journal.log.last
         return DiskProgress(journal.promised, journal.current_epoch, end.index)
 
     # Verbs
@@ -369,8 +375,8 @@ class Node:
                 self._change(self._role.receive(sender, message))
             case Lost() | FoundEntries():
                 self._repair.receive(sender, message)
-            case OpenWindow() | Offer() | Vote() | CloseWindow() | FinalWord():
-                self._hear_of_window(sender, message)
+            case _:
+                self._fast_path().receive(sender, message)
 
     def connected(
         self, peer: int, disk_id: int, *, counts: bool = False, belongs: bool = False
@@ -391,8 +397,8 @@ class Node:
     def disconnected(self, peer: int) -> None:
         """Take note that the connection with a peer is gone: if it leads, an election begins."""
         self._change(self._role.disconnected(peer))
-        if self._keeper is not None:
-            self._keeper.lose()
+        if self._fast is not None:
+            self._fast.disconnected()
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
@@ -419,81 +425,9 @@ class Node:
         role = self._role
         if not isinstance(role, LeaderRole) or not role.accepts:
             raise NotLeading
-        if not role.has_room:
-            raise Backlogged
-        if self._keeper is not None and self._keeper.is_busy:
-            self._keeper.want_log()
+        if not role.has_room or not self.want_log():
             raise Backlogged
         return role
-
-    # Windows, in which voters append without the leader
-
-    def allow_windows(self) -> None:
-        """Open windows from now on, if this replica leads and there are fast quorums.
-
-        All members must know what a window is.
-        """
-        role, fast = self._role, self._state.membership.system.replicates_fast
-        if self._keeper is None and fast is not None and isinstance(role, LeaderRole):
-            self._keeper = WindowKeeper(self._state, self._voting, role)
-
-    @property
-    def window(self) -> int:
-        """The window in which this replica offers what its clients write; 0: none."""
-        voting = self._voting
-        return voting.window if voting.window and voting.is_in_window else 0
-
-    @property
-    def window_counts(self) -> WindowCounts:
-        """What became of entries in windows, and outside."""
-        return self._voting.counts
-
-    def newest_votes(self, count: int) -> tuple[tuple[int, int], ...]:
-        """Return index and chain of the first entries behind the log for which it has voted."""
-        return tuple([(entry.index, entry.chain) for entry in self._journal.votes[:count]])
-
-    @property
-    def can_offer(self) -> bool:
-        """`offer` would be voted for here."""
-        return self._voting.may_vote
-
-    def offer(self, payload: bytes) -> None:
-        """Offer a batch of operations to all voters; it may be lost, or come in twice."""
-        message = Offer(self._journal.promised, self._voting.window, payload)
-        for peer in self._state.membership.other_voters:
-            self._outbox.send(peer, message)
-        self._journal.vote(payload)
-
-    def want_log(self) -> bool:
-        """End a window, if there is one; tell whether the leader appends by itself."""
-        if self._keeper is None or not self._keeper.is_busy:
-            return True
-        self._keeper.want_log()
-        return False
-
-    def _hear_of_window(
-        self, sender: int, message: OpenWindow | Offer | Vote | CloseWindow | FinalWord
-    ) -> None:
-        voting = self._voting
-        if message.epoch != self._journal.promised or not voting.has_epoch:
-            return
-        voting.begin_epoch()
-        is_leaders = checks.owns_epoch(sender, message.epoch)
-        match message:
-            case OpenWindow() if is_leaders and self._state.membership.is_voter:
-                voting.join(message)
-            case Offer():
-                voting.take(message)
-            case Vote():
-                voting.hear(sender, message)
-            case CloseWindow() if is_leaders:
-                word = voting.close(message)
-                if word is not None:
-                    self._outbox.send_when_durable(sender, word)
-            case FinalWord() if self._keeper is not None:
-                self._keeper.take_word(sender, message)
-            case _:
-                pass
 
     def barrier(self, token: int) -> None:
         """Ask that this replica's leadership be confirmed after now.
@@ -504,10 +438,8 @@ class Node:
         role = self._role
         if not isinstance(role, LeaderRole) or not role.is_established:
             self._outbox.failed.append(token)
-        elif self._keeper is None:
+        elif self._fast is None or not self._fast.delays_barrier(token):
             role.barrier(token)
-        else:
-            self._keeper.barrier(token)
 
     def resign(self, heir: int = 0) -> None:
         """Hand the leadership over, if this replica has it: to `heir`, or the most caught-up."""
@@ -520,12 +452,13 @@ class Node:
         if installed is not None:
             self._install = installed
             self._applied_index = max(self._applied_index, installed.index)
-        self._voting.stored()
+        if self._fast is not None:
+            self._fast.voting.stored()
         self._change(self._role.stored())
 
     def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
         """Take note of a whole, synced tree that the leader sent."""
-        self._journal.settle(LogPrefix(snapshot.index, snapshot.chain))
+        self._journal.confirm_votes(LogPrefix(snapshot.index, snapshot.chain))
         if not self._role.take_snapshot(snapshot):
             self._outbox.discard.append(snapshot.name)
 
@@ -551,10 +484,8 @@ class Node:
 
     def take_effects(self) -> Effects:
         """Return what is to be done; `NOTHING` when nothing is left."""
-        if self._keeper is not None:
-            self._keeper.flush()
-        if self._journal.votes:
-            self._voting.flush()
+        if self._fast is not None:
+            self._fast.flush()
         self._role.flush()
         journal, outbox = self._journal, self._outbox
         persist = journal.collect()
@@ -602,7 +533,7 @@ class Node:
         is_called = message.succeeds == self._role.epoch > 0
         if is_called:
             self._state.handed_over = message.succeeds
-        has_more = message.empty and (self._journal.last.index > 0 or self.owes)
+        has_more = message.empty and (self._log.last.index > 0 or self.owes)
         reply = PreVoteReply(
             nonce=message.nonce,
             disk_id=self._settings.disk_id,
@@ -616,7 +547,7 @@ class Node:
         if self._state.membership.is_founding:
             return self._state.membership.counts(sender, message.disk_id)
         known = message.configuration
-        return not self._journal.gives_another_disk(sender, message.disk_id, known)
+        return not self._configurations.has_replaced_disk(sender, message.disk_id, known)
 
     def _is_of_us(self, ensemble: int) -> bool:
         """Tell whether a message is not another ensemble's."""
@@ -641,20 +572,59 @@ class Node:
     def _take_role(self, role: Role) -> None:
         self._role.leave()
         self._role = role
-        if self._keeper is not None:
-            self._outbox.failed.extend(self._keeper.leave())
-        self._voting.begin_epoch()
-        self._keeper = None
+        if self._fast is not None:
+            self._fast.role_changed()
 
     def _take_committed(self) -> tuple[LogEntry, ...]:
         """Hand out what is committed and not yet applied (N3)."""
         journal = self._journal
         first = self._applied_index + 1
-        if first > journal.commit_index or journal.is_installing:
+        if first > journal.commit_index or journal.log.is_installing:
             return ()
-        entries = journal.entries(first, journal.commit_index, self._settings.limits.apply)
+        entries = journal.log.entries(first, journal.commit_index, self._settings.limits.apply)
         require(entries[0].index == first, "N3: entries are applied in order, each once")
         self._applied_index = entries[-1].index
         if self._role.is_established:
-            self._voting.counts.committed += len(entries)
+            self._state.counts.committed += len(entries)
         return entries
+
+    # The fast path: see `fast_path`
+
+    def allow_windows(self) -> None:
+        """Open windows if this replica leads and has fast quorums. All members must know them."""
+        role, fast = self._role, self._state.membership.system.replicates_fast
+        if fast is not None and isinstance(role, LeaderRole):
+            self._fast_path().lead(role)
+
+    def want_log(self) -> bool:
+        """Begin to close the window, if one is open; tell whether the leader may propose now."""
+        return self._fast is None or self._fast.release_log()
+
+    @property
+    def window(self) -> int:
+        """The window in which this replica offers its clients' writes; 0 for none."""
+        fast = self._fast
+        return fast.voting.window if fast is not None and fast.voting.is_in_window else 0
+
+    @property
+    def can_offer(self) -> bool:
+        """Whether this replica would vote for its own `offer` now."""
+        return self._fast is not None and self._fast.voting.may_vote
+
+    def offer(self, payload: bytes) -> None:
+        """Offer a batch of operations to all voters. It may get lost, or enter the log twice."""
+        self._fast_path().voting.offer(payload)
+
+    @property
+    def window_counts(self) -> WindowCounts:
+        """How entries were committed, in windows and outside."""
+        return self._state.counts
+
+    def newest_votes(self, count: int) -> tuple[tuple[int, int], ...]:
+        """Return index and chain of the first votes beyond the end of the log."""
+        return tuple([(entry.index, entry.chain) for entry in self._journal.voted[:count]])
+
+    def _fast_path(self) -> FastPath:
+        if self._fast is None:
+            self._fast = FastPath(self._state)
+        return self._fast

@@ -55,8 +55,7 @@ class LogRepair:
         if owed is None or node.now_ms < self._ask_ms:
             return
         self._ask_ms = node.now_ms + 2 * node.settings.heartbeat_ms
-        last = node.journal.last
-        end = LogPrefix(last.index, last.chain)
+        end = node.journal.log.end
         if self._history is None or self._start != end:
             self._history, self._start = PartialHistory(end), end
         for peer in node.membership.others:
@@ -76,20 +75,19 @@ class LogRepair:
         is_order = before.index < until.index
         if not is_order or not node.membership.knows(message.ensemble):
             return
-        is_ours = journal.holds(until) or any(vote.chain == until.chain for vote in journal.votes)
-        if not is_ours or not journal.holds(before):
+        is_ours = journal.log.holds(until) or any(e.chain == until.chain for e in journal.voted)
+        if not is_ours or not journal.log.holds(before):
             return
-        last, bytes_max = journal.last.index, node.settings.limits.message
-        entries: Sequence[LogEntry] = journal.votes[: until.index - last]
+        last, bytes_max = journal.log.last.index, node.settings.limits.message
+        entries: Sequence[LogEntry] = journal.voted[: until.index - last]
         if before.index < last:
-            entries = journal.entries(before.index + 1, min(until.index, last), bytes_max)
+            entries = journal.log.entries(before.index + 1, min(until.index, last), bytes_max)
         node.outbox.send(sender, FoundEntries(before, tuple(entries)))
 
     def _take(self, sender: int, message: FoundEntries) -> None:
         """Put entries back once all are there and end where the log did (M3)."""
         history, owed = self._history, self._node.journal.owed
-        last = self._node.journal.last
-        if history is None or owed is None or self._start != LogPrefix(last.index, last.chain):
+        if history is None or owed is None or self._start != self._node.journal.log.end:
             return
         reached = history.tip.index
         history.offer(message.before, message.entries)

@@ -8,7 +8,7 @@ on, a window at a time, and one whose place is below the log a snapshot.
 from collections import deque
 
 from coord.consensus.effects import SendSnapshot
-from coord.consensus.journal import ENTRY_OVERHEAD
+from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.membership import Membership
 from coord.consensus.messages import Commit, HeartbeatReply, LogPrefix, Promise, Propose
 from coord.consensus.role import Flow, NodeState
@@ -140,6 +140,7 @@ class Replication:
     def __init__(self, node: NodeState, epoch: int, initial: int) -> None:
         self._node = node
         self._journal = node.journal
+        self._log = node.journal.log
         self._limits = node.settings.limits
         self._epoch = epoch
         self._initial = initial
@@ -159,8 +160,7 @@ class Replication:
 
     def begin(self, progress: Progress, promise: Promise) -> None:
         """Send from now on what a member lacks that described its log."""
-        journal = self._journal
-        shared = [mark.index for mark in promise.marks if journal.holds(mark)]
+        shared = [mark.index for mark in promise.marks if self._log.holds(mark)]
         if shared:
             progress.begin(max(shared), promise.round)
         elif progress.flow is not Flow.SNAPSHOT:
@@ -175,9 +175,9 @@ class Replication:
         self._tell_commit()
 
     def _send_entries(self, progress: Progress, batches: "dict[int, _Batch]") -> None:
-        last = self._journal.last.index
+        last = self._log.last.index
         while progress.owes_greeting or (progress.next <= last and progress.has_room):
-            if progress.next <= self._journal.base.index:
+            if progress.next <= self._log.base.index:
                 self._send_snapshot(progress)
                 return
             batch = batches.get(progress.next)
@@ -189,13 +189,12 @@ class Replication:
 
     def _make_batch(self, first: int, last: int) -> "_Batch":
         """Members at the same place share one message, so that it is encoded once."""
-        journal = self._journal
-        entries = journal.entries(first, last, self._limits.message) if first <= last else ()
+        entries = self._log.entries(first, last, self._limits.message) if first <= last else ()
         message = Propose(
             epoch=self._epoch,
             initial=self._initial,
-            before=LogPrefix(first - 1, journal.chain_at(first - 1)),
-            commit_index=journal.commit_index,
+            before=LogPrefix(first - 1, self._log.chain_at(first - 1)),
+            commit_index=self._journal.commit_index,
             entries=entries,
         )
         size = sum([len(entry.payload) + ENTRY_OVERHEAD for entry in entries])

@@ -5,12 +5,11 @@ the journal, fills the outbox, and returns a Change when the role itself is over
 makes the change.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import ClassVar
 
 from coord.consensus.effects import InstalledSnapshot, SendSnapshot
-from coord.consensus.history import PartialHistory
 from coord.consensus.journal import Journal
 from coord.consensus.log import LogEntry
 from coord.consensus.membership import Disk, Membership
@@ -99,6 +98,20 @@ class PeerStatus:
     """It has also voted for the log up to here, durably, before it says that it has stored it."""
 
 
+class WindowCounts:
+    """Counters for status: how entries were committed since this replica started."""
+
+    def __init__(self) -> None:
+        self.committed = 0
+        """Entries that were committed while it led or followed a leader."""
+        self.by_votes = 0
+        """Those among them that the fast path decided."""
+        self.collisions = 0
+        """Leader: windows that it closed because the votes for one index differed too much."""
+        self.settled = 0
+        """Leader: entries that it appended itself when it closed a window."""
+
+
 @frozen
 class Follow:
     """Become a follower of whoever leads in the promised epoch, if anybody does."""
@@ -116,14 +129,14 @@ class Stand:
 class Lead:
     """Become the leader of the epoch that was promised to us."""
 
-    history: PartialHistory | None
-    """The history to begin with; None when our own is the best."""
+    entries: Sequence[LogEntry]
+    """The entries of the best history that the candidate's log may lack."""
+    end: int
+    """The last index of that history."""
     promises: dict[int, Promise]
     """What the others promised, by id."""
     committed: int
     """The history is known to be committed up to here."""
-    forced: tuple[LogEntry, ...] = ()
-    """What votes force behind it (`windows`)."""
 
 
 Change = Follow | Stand | Lead
@@ -142,6 +155,7 @@ class NodeState:
         self.settings = settings
         self.journal = journal
         self.outbox = NodeOutbox()
+        self.counts = WindowCounts()
         self.draw = draw
         self.now_ms = now_ms
         self.seen_epoch = 0
@@ -156,7 +170,8 @@ class NodeState:
         self.called: dict[int, int] = {}
         """Whom we asked to stand with its longer history, and our current epoch then: who has not
         led since may be unable to, as one that only an uncommitted configuration names."""
-        self._membership = Membership(journal.in_force, settings, journal.leaving)
+        known = journal.configurations
+        self._membership = Membership(known.in_force, settings, known.leaving)
 
     @property
     def disk(self) -> Disk:
@@ -166,9 +181,9 @@ class NodeState:
     @property
     def membership(self) -> Membership:
         """Who counts, by the configurations in force."""
-        in_force = self.journal.in_force
-        if in_force is not self._membership.in_force:
-            self._membership = Membership(in_force, self.settings, self.journal.leaving)
+        known = self.journal.configurations
+        if known.in_force is not self._membership.in_force:
+            self._membership = Membership(known.in_force, self.settings, known.leaving)
         return self._membership
 
     @property

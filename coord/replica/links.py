@@ -27,6 +27,7 @@ import attrs
 
 from coord.consensus.configuration import has_replaced, shown_number
 from coord.consensus.effects import Effects
+from coord.consensus.fast_voter import VOTES_BYTES_MAX
 from coord.consensus.log import NO_PROGRESS, DiskProgress
 from coord.consensus.membership import Disk
 from coord.consensus.messages import (
@@ -39,7 +40,6 @@ from coord.consensus.messages import (
     Promise,
     Propose,
 )
-from coord.consensus.windows import VOTES_BYTES_MAX
 from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, encode
 from coord.state.genesis import FORMAT_LEVEL
 

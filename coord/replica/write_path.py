@@ -2,7 +2,7 @@
 
 Its origin keeps it, and it waits for others until `group_commit` says that they are enough. Then a
 follower forwards them to the leader, and that makes one entry of all that waits there. While there
-is a window (`consensus.windows`), each replica offers entries of its own to all voters instead.
+is a window (`consensus.fast_path`), each replica offers entries of its own to all voters instead.
 """
 
 from coord.consensus.node import Node

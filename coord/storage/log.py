@@ -234,7 +234,7 @@ class DurableLog:
 
     @property
     def settled_index(self) -> int:
-        """Index of the last entry that is no vote behind the log (`consensus.windows`)."""
+        """Index of the last entry that is no vote behind the log (`consensus.fast_path`)."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property

@@ -6,7 +6,8 @@ import attrs
 import pytest
 
 from coord.consensus import checks
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole, leaving
+from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.configuration_log import leaving
 from coord.consensus.membership import Membership
 from coord.consensus.settings import NodeSettings
 from coord.quorums import QuorumError

@@ -63,8 +63,8 @@ class Bench:
 
     def lead(self, epoch: int, entries: int = 0) -> list[LogEntry]:
         self.journal.promise(epoch)
-        self.journal.adopt(epoch, (), self.journal.last.index)
-        made = chained(self.journal.last, epoch, entries)
+        self.journal.adopt(epoch, (), self.journal.log.last.index)
+        made = chained(self.journal.log.last, epoch, entries)
         self.journal.append(made)
         return made
 
@@ -79,12 +79,12 @@ def test_one_batch_of_changes_is_one_transaction_and_a_commit_alone_goes_with_th
     persist = bench.journal.collect()
     assert persist.number == 1
     assert [entry.index for entry in persist.entries] == [1, 2, 3]
-    assert persist.hard == HardState(1 << 16, 1 << 16, 0, 1, bench.journal.last)
+    assert persist.hard == HardState(1 << 16, 1 << 16, 0, 1, bench.journal.log.last)
     assert bench.journal.collect() is None
     bench.journal.commit(9)  # the log has three
     assert bench.journal.commit_index == 3
     assert bench.journal.collect() is None
-    bench.journal.append(chained(bench.journal.last, 1 << 16, 1))
+    bench.journal.append(chained(bench.journal.log.last, 1 << 16, 1))
     assert bench.journal.collect().hard.commit_index == 3
 
 
@@ -107,7 +107,7 @@ def test_after_a_promise_only_its_epoch_is_adopted_and_what_is_committed_never_d
     bench.journal.commit(3)
     bench.journal.promise(2 << 16)
     with pytest.raises(BrokenInvariant, match="J4"):
-        bench.journal.append(chained(bench.journal.last, 1 << 16, 1))
+        bench.journal.append(chained(bench.journal.log.last, 1 << 16, 1))
     other = chained(position_after(made[1]), 2 << 16, 2, b"other")
     with pytest.raises(BrokenInvariant, match="J3"):
         bench.journal.adopt(2 << 16, other, 4)
@@ -132,13 +132,13 @@ def test_a_snapshot_replaces_the_log_once_it_is_stored(bench):
     later = chained(position_after(made[-1]), 1 << 16, 8)
     snapshot = InstalledSnapshot(10, 1 << 16, later[-1].chain, "tree.2", CONFIGURATION)
     bench.journal.install(snapshot)
-    assert bench.journal.is_installing
-    assert bench.journal.commit_index == bench.journal.last.index == 10
+    assert bench.journal.log.is_installing
+    assert bench.journal.commit_index == bench.journal.log.last.index == 10
     bench.collect()
     bench.disk.sync(bench.journal.number)
     assert bench.journal.stored(bench.journal.number) == snapshot
-    assert not bench.journal.is_installing
-    assert bench.journal.base == bench.disk.base == position_after(later[-1])
+    assert not bench.journal.log.is_installing
+    assert bench.journal.log.base == bench.disk.base == position_after(later[-1])
 
 
 def test_marks_lead_from_the_end_to_the_commit_index(bench):
@@ -146,7 +146,7 @@ def test_marks_lead_from_the_end_to_the_commit_index(bench):
     bench.journal.commit(9)
     marks = bench.journal.marks()
     assert [mark.index for mark in marks] == [40, 39, 37, 33, 25, 9]
-    assert all(bench.journal.holds(mark) for mark in marks)
+    assert all(bench.journal.log.holds(mark) for mark in marks)
 
 
 def test_a_log_without_a_configuration_is_not_taken_for_an_empty_one():
@@ -176,7 +176,7 @@ class RandomLife(Bench):
 
     def append(self) -> None:
         if self.journal.current_epoch == self.journal.promised:
-            made = self.made(self.journal.last)
+            made = self.made(self.journal.log.last)
             self.journal.append(made)
             self.model += made
 
@@ -204,27 +204,27 @@ class RandomLife(Bench):
 
     def check(self) -> None:
         journal, model = self.journal, self.model
-        assert journal.last == position_after(model[-1])
+        assert journal.log.last == position_after(model[-1])
         first = self.random.randint(1, len(model))
-        found = journal.entries(first, len(model), self.random.choice((1, 300, 1 << 20)))
+        found = journal.log.entries(first, len(model), self.random.choice((1, 300, 1 << 20)))
         assert found
         assert list(found) == model[first - 1 : first - 1 + len(found)]
-        assert self.disk.entries[: journal.durable_index] == model[: journal.durable_index]
+        assert self.disk.entries[: journal.log.durable_index] == model[: journal.log.durable_index]
 
 
 def test_a_log_that_lost_its_newest_configuration_knows_the_one_before(bench):
     bench.lead(1 << 16, entries=4)
     journal = bench.journal
     for quorums in ("simple L=1 R=1", "majority"):
-        journal.commit(journal.last.index)
+        journal.commit(journal.log.last.index)
         journal.append_configuration(attrs.evolve(CONFIGURATION, quorums=quorums))
-        if journal.owes_end_of_change:
-            journal.commit(journal.last.index)
-        journal.append(chained(journal.last, 1 << 16, 3))
+        if journal.configurations.needs_final_entry:
+            journal.commit(journal.log.last.index)
+        journal.append(chained(journal.log.last, 1 << 16, 3))
     bench.store()
-    assert journal.configuration.index == 9
+    assert journal.configurations.newest.index == 9
     del bench.disk.entries[-4:]
-    found = bench.recovered().configuration
+    found = bench.recovered().configurations.newest
     assert (found.index, found.quorums) == (5, "simple L=1 R=1")
 
 
@@ -238,7 +238,7 @@ def test_whatever_happens_the_journal_reads_as_if_there_were_no_disk(seed):
         life.check()
     life.store()
     assert life.disk.entries == life.model
-    assert life.journal.durable_index == len(life.model)
+    assert life.journal.log.durable_index == len(life.model)
 
 
 def test_after_a_restart_the_configuration_before_the_newest_is_known(bench):
@@ -252,22 +252,24 @@ def test_after_a_restart_the_configuration_before_the_newest_is_known(bench):
     bench.journal.append_configuration(third)
     bench.store()
     again = Journal(Recovered(bench.disk.hard, 1, CONFIGURATION), bench.disk, 600)
-    (found,) = again.in_force_after(2, (), 2)
+    (found,) = again.configurations.in_force_after(2, (), 2)
     assert found.alone == second
 
 
 def test_a_log_is_whole_without_votes_that_its_disk_has_lost(bench):
     """Nobody else may have them, and what they were is not known until others stand there."""
     bench.lead(1 << 16, 3)
-    votes = [bench.journal.vote(b"one"), bench.journal.vote(b"other")]
+    for payload in b"one", b"other":
+        bench.journal.begin_voting().cast(1 << 16, payload)
+    votes = [*bench.journal.voted]
     bench.collect()
     bench.store()
     del bench.disk.entries[-1]
     for _start in range(2):
         bench.journal = Journal(Recovered(bench.disk.hard), bench.disk, 600)
-        assert bench.journal.votes == votes[:1]
-        assert bench.journal.lacks_votes
+        assert bench.journal.voted == votes[:1]
+        assert not bench.journal.votes.are_all
         assert bench.journal.owed is None
         assert bench.journal.collect() is None
     bench.journal.append(votes)
-    assert not bench.journal.lacks_votes
+    assert bench.journal.votes.are_all

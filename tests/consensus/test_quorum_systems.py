@@ -69,7 +69,7 @@ def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
         ensemble.commit(size=200, limit_ms=60)
         ensemble.run(5)
         lags.append(majority_lag(node))
-        windows.append(max(each.window_bytes for each in node._role._progress.values()))
+        windows.append(max(each.window_bytes for each in node._role.progress.values()))
     assert ensemble.leader == leader
     assert 1 < max(lags) < 20
     assert max(windows) < limits.window + limits.message
@@ -92,7 +92,7 @@ def test_proposals_are_refused_beyond_what_may_be_uncommitted_or_the_leaders_own
     node = ensemble.node(leader)
     ensemble.until(lambda: ensemble.propose(leader) is None)
     ensemble.until(lambda: node.commit_index > node.durable_index)
-    assert node._journal.unstored_bytes < 4000
+    assert node._journal.log.unstored_bytes < 4000
     ensemble.until(lambda: node.can_propose)
 
 

@@ -97,7 +97,7 @@ def test_what_was_lost_is_not_put_behind_another_history():
     other = chained(position_after(entries[1]), 2 << 16, 1)
     journal.fill(other)
     repair.receive(2, FoundEntries(LogPrefix(3, entries[2].chain), tuple(entries[3:])))
-    assert journal.last == position_after(other[-1])
+    assert journal.log.last == position_after(other[-1])
     assert journal.owed == position_after(entries[-1])
 
 
@@ -107,10 +107,10 @@ def test_a_configuration_among_what_was_lost_is_known_when_it_can_be_read_again(
     bench.store()
     bench.disk.entries.clear()
     bench.journal = bench.recovered()
-    assert bench.journal.configuration is None
+    assert bench.journal.configurations.newest is None
     bench.journal.promise(2 << 16)
     bench.store()
     bench.disk.entries = entries
     journal = bench.recovered()
     assert journal.owed is None
-    assert journal.configuration is not None
+    assert journal.configurations.newest is not None

@@ -1,7 +1,9 @@
 """Committing without the leader: what must not be lost. `test_hops` counts the messages."""
 
+import sys
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 
 import attrs
 import pytest
@@ -9,7 +11,7 @@ import pytest
 from coord.consensus import messages as m
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.epochs import epoch_above
-from coord.consensus.forced import Word, forced_entries
+from coord.consensus.fast_forced import Word, forced_entries
 from coord.consensus.log import ORIGIN, EntryKind, make_entry, position_after
 from coord.consensus.membership import Electorate
 from coord.consensus.messages import LogPrefix, Message
@@ -127,7 +129,7 @@ class OpenedWindow(Clockwork):
     def __init__(self) -> None:
         super().__init__(3, "simple L=3 R=1 F=2")
         node = self.leader.node
-        self.end = node._journal.last
+        self.end = node._journal.log.last
         after = LogPrefix(self.end.index, self.end.chain)
         self.opened = m.OpenWindow(node.epoch, node.window, after)
         self.voter, self.other = self.followers
@@ -172,7 +174,7 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
     voter.hear(scene.leader.id, m.Offer(opened.epoch, opened.window, b"slow disk"))
     voter.hear(scene.other.id, m.Vote(opened.epoch, opened.window + 1, scene.other.id, ()))
     voter.drain()
-    assert voter.node.disk not in voter.node._voting.heard
+    assert voter.node.disk not in voter.node._fast.voting.heard
 
 
 def test_who_joins_again_votes_for_what_it_has_missed() -> None:
@@ -186,14 +188,17 @@ def test_who_joins_again_votes_for_what_it_has_missed() -> None:
     for _ in range(2):
         scene.tell(m.Offer(opened.epoch, opened.window, b"late"))
     scene.tell(attrs.evolve(opened, after=LogPrefix(decided.index, decided.chain)))
-    assert [vote.payload for vote in journal.votes] == [b"void", b"late", b"late"]
-    for before in decided, make_entry(journal.last, opened.epoch, EntryKind.OPERATIONS, b"late"):
+    assert [vote.payload for vote in journal.voted] == [b"void", b"late", b"late"]
+    for before in (
+        decided,
+        make_entry(journal.log.last, opened.epoch, EntryKind.OPERATIONS, b"late"),
+    ):
         vote = make_entry(position_after(before), opened.epoch, EntryKind.OPERATIONS, b"late")
         marks = tuple(LogPrefix(each.index, each.chain) for each in (before, vote))
         for voter in scene.leader, scene.other:
             scene.tell(m.Vote(opened.epoch, opened.window, voter.id, marks), voter.id)
-    assert journal.last.index == decided.index + 2
-    assert len(journal.votes) == 1
+    assert journal.log.last.index == decided.index + 2
+    assert len(journal.voted) == 1
 
 
 def test_what_is_offered_before_one_hears_of_the_window_is_voted_for_then() -> None:
@@ -236,7 +241,7 @@ def who_has_another_leader_gives_no_final_word(scene: OpenedWindow) -> None:
 
 
 def a_vote_behind_another_log_may_be_followed_by_another_one(scene: OpenedWindow) -> None:
-    keeper, end = scene.leader.node._keeper, scene.end
+    keeper, end = scene.leader.node._fast._keeper, scene.end
     assert keeper is not None
     keeper._voting.heard = {
         replica.node.disk: {
@@ -269,7 +274,7 @@ def is_committed_by_an_ack(epochs_earlier: int) -> bool:
     """The follower's own disk and the leader's have an entry, and another follower says so, too."""
     ensemble = Clockwork(3, "simple L=1 R=3 F=3")
     leader, (voter, other) = ensemble.leader, ensemble.followers
-    epoch, end = leader.node.epoch, leader.node._journal.last
+    epoch, end = leader.node.epoch, leader.node._journal.log.last
     entry = make_entry(end, epoch, EntryKind.OPERATIONS, b"after a collision")
     voter.hear(leader.id, m.Propose(epoch, 1, LogPrefix(end.index, end.chain), end.index, (entry,)))
     voter.drain()
@@ -293,7 +298,7 @@ def test_an_entry_is_mended_from_a_vote() -> None:
     applied = writer.applied
     writer.offer(b"done")
     while writer.applied == applied:
-        if other.node._journal.votes:
+        if other.node._journal.voted:
             ensemble.deaf = other
         ensemble.pass_time(1)
     ensemble.settle()
@@ -326,7 +331,7 @@ def test_one_that_has_lost_a_vote_tells_the_others() -> None:
     for replica in ensemble.replicas:
         replica.crash(0)
     ensemble.letters.clear()
-    assert broken.node._journal.lacks_votes
+    assert not broken.node._journal.votes.are_all
     ensemble.pass_time(12_000)
     assert ensemble.leader.applied > 2
 
@@ -346,3 +351,37 @@ def test_a_leader_that_heard_no_votes_asks_for_them() -> None:
     assert leader.applied == before
     ensemble.pass_time(3000)
     assert leader.applied == other.applied == voter.applied
+
+
+def fast_path_calls(quorums: str) -> set[str]:
+    """The modules `fast_*` that run while an ensemble writes, reads, hands over and restarts."""
+    called: set[str] = set()
+    tracer = sys.getprofile()
+    sys.setprofile(lambda frame, _event, _argument: called.add(frame.f_code.co_filename))
+    try:
+        ensemble = Clockwork(3, quorums)
+        for _ in range(2):
+            leader, applied = ensemble.leader, ensemble.leader.applied
+            if leader.node.can_offer:
+                leader.offer(b"write")
+            else:
+                leader.propose(b"write")
+            ensemble.pass_time(200)
+            leader.read(applied + 1)
+            ensemble.pass_time(200)
+            assert not leader.asked
+            leader.node.resign()
+            ensemble.pass_time(600)
+            assert ensemble.leader is not leader
+            leader.crash(0)
+            ensemble.leader.node.disconnected(leader.id)
+            ensemble.pass_time(600)
+            assert leader.applied > applied
+    finally:
+        sys.setprofile(tracer)
+    return {name for name in called if Path(name).match("coord/consensus/fast_*.py")}
+
+
+def test_without_fast_quorums_no_code_of_the_fast_path_runs() -> None:
+    assert fast_path_calls("majority") == set()
+    assert len(fast_path_calls("simple L=2 R=2 F=3")) == 5

@@ -41,7 +41,7 @@ class Facts:
         """Look at a replica."""
         node, disk = replica.node, replica.disk
         journal = node._journal
-        entries = [e for e in disk.entries if e.index < journal._tail_first] + journal._tail
+        entries = [e for e in disk.entries if e.index < journal.log._tail_first] + journal.log._tail
         return cls(
             log=tuple((entry.epoch, entry.chain) for entry in entries),
             durable=tuple(entry.chain for entry in disk.entries),

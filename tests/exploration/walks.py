@@ -231,7 +231,7 @@ class Walk:
             if all(replica.is_ready for replica in self.replicas):
                 return
         journals = [replica.node._journal for replica in self.replicas]
-        is_lost = any(journal.owed or journal.lacks_votes for journal in journals)
+        is_lost = any(each.owed or (each.votes and not each.votes.are_all) for each in journals)
         require(is_lost, NO_PROGRESS)  # what several have lost may be gone for good
 
     def _step(self) -> None:

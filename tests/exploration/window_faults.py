@@ -14,32 +14,32 @@ from typing import Any
 import pytest
 
 from coord.consensus.candidate import CandidateRole
+from coord.consensus.fast_forced import forced_entries
+from coord.consensus.fast_leader import WindowKeeper
+from coord.consensus.fast_path import FastPath
+from coord.consensus.fast_voter import Voting
+from coord.consensus.fast_votes import VoteLog
 from coord.consensus.follower import FollowerRole
-from coord.consensus.forced import forced_entries
 from coord.consensus.invariants import BrokenInvariant
-from coord.consensus.journal import Journal
 from coord.consensus.log import chain_after
 from coord.consensus.messages import Vote
 from coord.consensus.node import Node
-from coord.consensus.opening import WindowKeeper
-from coord.consensus.windows import Voting
 from tests.exploration.walks import NO_PROGRESS, SYSTEMS, Walk
 from tests.simulation.invariants import Invariants, Violation
 
 ALL_ABOARD, ALL_ELECT, FOUR = SYSTEMS[:3]
 SILENT = "silent = mask_of(set(electorate.voters) - electorate.among(told))"
-FORCED = "return forced_entries(electorate, after, words)"
-RELABELLED = """from coord.consensus.log import LogPosition, make_entry, position_after
-    place, made = LogPosition(after.index, 0, after.chain), []
-    for entry in forced_entries(electorate, after, words) or ():
-        made.append(make_entry(place, self.epoch, entry.kind, entry.payload))
-        place = position_after(made[-1])
-    return made"""
-IS_OLD = "if message.epoch != self._journal.promised or not voting.has_epoch:"
+FORCED = "forced = forced_entries(membership.electorates[-1], best.tip, words)"
+RELABELLED = f"""from coord.consensus.log import LogPosition, make_entry, position_after
+    place, forced = LogPosition(best.tip.index, 0, best.tip.chain), []
+    for entry in {FORCED.removeprefix("forced = ")} or ():
+        forced.append(make_entry(place, self.epoch, entry.kind, entry.payload))
+        place = position_after(forced[-1])"""
+IS_OLD = "if message.epoch != node.journal.promised or not voting.has_epoch:"
 ANSWERED = f"""{IS_OLD}
-        if isinstance(message, CloseWindow) and self._journal.current_epoch > message.epoch:
-            none = FinalWord(message.epoch, message.window, self.disk[1], (), are_all=True)
-            self._outbox.send(sender, none)"""
+        if isinstance(message, CloseWindow) and node.journal.current_epoch > message.epoch:
+            none = FinalWord(message.epoch, message.window, node.disk[1], (), are_all=True)
+            node.outbox.send(sender, none)"""
 
 
 class WindowFault:
@@ -67,11 +67,11 @@ FAULTS = {
     ),
     "joins_anywhere": WindowFault(
         "a window is joined behind its end, or with a log that is not the leader's",
-        None, (Voting.join, "if LogPrefix(last.index, last.chain) != message.after:", "if False:"),
+        None, (Voting.join, " or self._log.end != message.after", ""),
     ),
     "joins_earlier": WindowFault(
         "who hears of an earlier window takes back its votes",
-        None, (Voting.join, "number < state.window or", ""),
+        None, (Voting.join, "number < votes.window or", ""),
     ),
     "across_windows": WindowFault(
         "votes of two windows count together",
@@ -81,7 +81,7 @@ FAULTS = {
         "a vote does not name its epoch, and those of two epochs count together",
         55,
         (chain_after, "_LINK.pack(chain, index, epoch,", "_LINK.pack(chain, index, 0,"),
-        (Node._hear_of_window, IS_OLD, "if not voting.has_epoch:"),
+        (FastPath.receive, IS_OLD, "if not voting.has_epoch:"),
         (Voting.begin_epoch, "self.heard = {}", "pass"),
         spite=0.4,
     ),
@@ -95,33 +95,32 @@ FAULTS = {
     ),
     "votes_forgotten": WindowFault(
         "votes are forgotten in a crash",
-        5, (Journal.__init__, "_recover_log(hard)", "_recover_log(hard); self.drop_votes()"),
+        5, (VoteLog.__init__, "index else None", "index else None; self.drop()"),
     ),
     "lost_votes_are_none": WindowFault(
         "who cannot read its votes thinks that it has given none",
-        15, (Journal._recover_log, "hard.reach if behind.index and last <", "None if last <"),
+        15, (VoteLog.__init__, "_lost = hard.reach", "_lost = None"),
         rot=0.9, crashes=0.01,
     ),
     "votes_after_a_promise": WindowFault(
         "one that has promised a later epoch goes on voting in the one that it has",
         None,
-        (Node._hear_of_window, IS_OLD, "if message.epoch != self._journal.current_epoch:"),
+        (FastPath.receive, IS_OLD, "if message.epoch != node.journal.current_epoch:"),
         (Voting.begin_epoch, "self._journal.promised", "self._journal.current_epoch"),
         (Voting.has_epoch, "self._journal.promised", "self._journal.current_epoch"),
-        (Journal.vote, "self.promised", "self.current_epoch"),
     ),
     "appends_before_adoption": WindowFault(
         "one appends entries of a promised epoch whose history it has not", 0,
-        (FollowerRole._take_proposal, "self._is_adopted:", "self._journal.holds(message.before):"),
+        (FollowerRole._take_proposal, "self._is_adopted:", "self._log.holds(message.before):"),
     ),
     "proposes_while_open": WindowFault(
         "the leader proposes in an open window",
-        1, (WindowKeeper.is_busy, "self._opened is not None", "False"),
+        1, (WindowKeeper.is_open, "self._opened is not None", "False"),
     ),
     "changes_while_open": WindowFault(
         "a change of members does not wait for the end of a window",
         2,
-        (Node.want_log, "return False", "return True"),
+        (FastPath.release_log, "return False", "return True"),
         (Node.change, "self._proposer()", "self._role"),
         changes=0.02,
     ),
@@ -131,18 +130,18 @@ FAULTS = {
     ),
     "answers_later": WindowFault(
         "one that has adopted a later epoch still answers the leader before: it has no votes",
-        None, (Node._hear_of_window, IS_OLD, ANSWERED),
+        None, (FastPath.receive, IS_OLD, ANSWERED),
     ),
     "closes_in_memory": WindowFault(
         "a final word is forgotten in a crash",
-        None, (Journal._recover_log, "behind=ORIGIN)", "behind=ORIGIN, closed=0)"),
+        None, (VoteLog.__init__, "hard.votes.closed", "0"),
     ),
     "one_vote_is_all": WindowFault(
         "who voted for something behind another log is thought to vote no more",
         None, (Voting.next_votes,
         "known[chain].chain for disk, known in self.heard.items() if chain in known",
         "vote.chain for disk, known in self.heard.items() for vote in known.values()"
-        " if vote.index == self._journal.last.index + 1"),
+        " if vote.index == self._journal.log.last.index + 1"),
     ),
     "reads_while_open": WindowFault(
         "a read is confirmed while a window is open",
@@ -157,7 +156,7 @@ FAULTS = {
         5, (forced_entries, SILENT, f"{SILENT}; silent &= silent - 1"), spite=0.4,
     ),
     "votes_ignored": WindowFault(
-        "a new leader ignores votes", 5, (CandidateRole._forced, FORCED, "return []"), spite=0.4
+        "a new leader ignores votes", 5, (CandidateRole._lead, FORCED, "forced = []"), spite=0.4
     ),
     "late_promises": WindowFault(
         "a promise that comes after the history was chosen counts for the votes alone",
@@ -166,7 +165,7 @@ FAULTS = {
     ),
     "relabelled": WindowFault(
         "what is forced gets the new epoch",
-        5, (CandidateRole._forced, FORCED, RELABELLED), spite=0.4,
+        5, (CandidateRole._lead, FORCED, RELABELLED), spite=0.4,
     ),
     "counts_beyond_the_leader": WindowFault(
         "a follower commits what the leader's disk was not said to have",

@@ -231,7 +231,9 @@ def test_a_disk_that_voters_do_not_wait_for_is_not_given_more_than_it_takes(offe
             ensemble.network.hold(ensemble.leader, other, 20_000)
             client.create(f"/{number}", bytes(500))
             ensemble.run(10)
-        assert ensemble.node(slow)._journal.unstored_bytes < 2 * ensemble.plan.limits.uncommitted
+        assert (
+            ensemble.node(slow)._journal.log.unstored_bytes < 2 * ensemble.plan.limits.uncommitted
+        )
     ensemble.until(ensemble.is_level)
 
 

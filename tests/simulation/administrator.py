@@ -53,7 +53,7 @@ class Administrator(SimulatedClient):
         for host in world.hosts.values():
             if host.life is None:
                 return False
-            configurations += host.life.node._journal.in_force
+            configurations += host.life.node._journal.configurations.in_force
         if not world.invariants.sequence:
             # The first entry, perhaps in no log yet, names the disks that promised.
             founders = range(1, world.plan.voters + 1)

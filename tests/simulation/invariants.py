@@ -204,8 +204,8 @@ class Invariants:
 
     def _check_log(self, life) -> None:
         count, journal = len(self.sequence), life.node._journal
-        require(journal.last.index >= count, "4: an established leader lacks what was applied")
-        if count > journal.base.index:
-            chain = journal.chain_at(count)
+        require(journal.log.last.index >= count, "4: an established leader lacks what was applied")
+        if count > journal.log.base.index:
+            chain = journal.log.chain_at(count)
             require(chain == self.sequence[-1].chain, "4: an established leader has another log")
         self._met(4)

@@ -98,7 +98,7 @@ class Run:
             and world.hosts.keys() <= members.keys()
             and all(
                 host.life is not None
-                and host.life.node._journal.may_change_configuration
+                and host.life.node._journal.configurations.may_change
                 and members[number].disk_id in (0, host.disk.disk_id)
                 for number, host in world.hosts.items()
             )

@@ -2,17 +2,16 @@
 
 import pytest
 
-from coord.consensus import checks
-from coord.consensus import journal as journal_module
+from coord.consensus import checks, configuration_log
 from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import Configuration
-from coord.consensus.journal import Journal
+from coord.consensus.configuration_log import ConfigurationLog
 from coord.consensus.membership import Electorate, Membership
 
 
 def no_joint_phase(patch: pytest.MonkeyPatch) -> None:
     """The newest configuration is in force as soon as it is in the log."""
-    patch.setattr(journal_module, "in_force", lambda newest, is_committed: (newest,))
+    patch.setattr(configuration_log, "in_force", lambda newest, is_committed: (newest,))
 
 
 def elections_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
@@ -32,7 +31,7 @@ def a_candidate_judges_by_its_own_log(patch: pytest.MonkeyPatch) -> None:
     """Not by the best history, which may name others."""
 
     def in_force(candidate: CandidateRole, _committed: int) -> tuple[Configuration, ...]:
-        return candidate._node.journal.in_force
+        return candidate._node.journal.configurations.in_force
 
     patch.setattr(CandidateRole, "_in_force", in_force)
 
@@ -43,13 +42,13 @@ def a_new_disk_counts_as_the_old_one(patch: pytest.MonkeyPatch) -> None:
 
 def changes_that_overlap(patch: pytest.MonkeyPatch) -> None:
     """The next change is proposed before the last one is committed."""
-    patch.setattr(Journal, "may_change_configuration", property(lambda _journal: True))
-    patch.setattr(journal_module, "require", lambda _condition, _rule: None)
+    patch.setattr(ConfigurationLog, "may_change", property(lambda _log: True))
+    patch.setattr(configuration_log, "require", lambda _condition, _rule: None)
 
 
 def who_joins_takes_itself_for_removed(patch: pytest.MonkeyPatch) -> None:
     """It reads of a time when it was no member."""
-    patch.setattr(Journal, "has_named", lambda _journal, _replica: True)
+    patch.setattr(ConfigurationLog, "has_named", lambda _log, _replica: True)
 
 
 def _judge_by_the_newest(patch: pytest.MonkeyPatch, check: str) -> None:

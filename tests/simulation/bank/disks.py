@@ -100,7 +100,7 @@ def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:
     kept = Journal.append_new
 
     def rank(journal: Journal) -> tuple[int, int]:
-        return (journal.last.epoch, journal.last.index)
+        return (journal.log.last.epoch, journal.log.last.index)
 
     def append_new(journal: Journal, kind: int, payload: bytes) -> object:
         return kept(journal, kind, payload) if payload else None
@@ -113,6 +113,6 @@ def promises_tell_of_uncommitted_entries_only(patch: pytest.MonkeyPatch) -> None
     """What is known to be committed is left out of the promise."""
 
     def rank(journal: Journal) -> tuple[int, int]:
-        return (journal.current_epoch, journal.last.index - journal.commit_index)
+        return (journal.current_epoch, journal.log.last.index - journal.commit_index)
 
     patch.setattr(Journal, "rank", property(rank))

@@ -76,7 +76,7 @@ def old_entries_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
         kept(leader, progress, promise)
         disk = progress.peer, promise.disk_id
         leader._stored[disk] = max(leader._stored.get(disk, -1), progress.next - 1)
-        leader._stored[leader._node.disk] = leader._journal.durable_index
+        leader._stored[leader._node.disk] = leader._journal.log.durable_index
         leader._advance()
 
     patch.setattr(LeaderRole, "_take_promise", take_promise)
@@ -89,7 +89,7 @@ def a_follower_counts_what_it_has_not_stored(patch: pytest.MonkeyPatch) -> None:
     def count(follower: FollowerRole) -> None:
         journal = follower._journal
         if follower._leaders_stored and journal.durable.current_epoch == follower.epoch:
-            stored = dict([follower._leaders_stored, (follower._node.disk, journal.last.index)])
+            stored = dict([follower._leaders_stored, (follower._node.disk, journal.log.last.index)])
             journal.commit(checks.commit_reaches(follower._node.membership, stored))
 
     patch.setattr(FollowerRole, "_count", count)

@@ -11,14 +11,13 @@ Rules W1 and W5 of `windows` are kept here.
 
 from typing import Final
 
-from coord.consensus import checks
-from coord.consensus.forced import Word, forced_entries
+from coord.consensus.fast_forced import Word, forced_entries, may_be_decided
+from coord.consensus.fast_voter import Voting
 from coord.consensus.leader import LeaderRole
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.membership import Disk
-from coord.consensus.messages import CloseWindow, FinalWord, LogPrefix, OpenWindow
+from coord.consensus.messages import CloseWindow, FinalWord, OpenWindow
 from coord.consensus.role import Flow, NodeState
-from coord.consensus.windows import Voting
 from coord.quorums.expression import mask_of
 
 STEADY: Final = 20
@@ -53,7 +52,7 @@ class WindowKeeper:
         """What a window has left in the log, which may have been told to clients."""
 
     @property
-    def is_busy(self) -> bool:
+    def is_open(self) -> bool:
         """Only voters append."""
         return self._opened is not None
 
@@ -61,18 +60,19 @@ class WindowKeeper:
         """The leader has something to do that it cannot do in a window."""
         self._is_unwanted = True
 
-    def barrier(self, token: int) -> None:
-        """Confirm a read, once all that was decided without the leader is committed (W5)."""
+    def delays_barrier(self, token: int) -> bool:
+        """Keep a read waiting until all that was decided without the leader is committed (W5)."""
         if self._is_done:
-            self._role.barrier(token)
-        else:
-            self._waiting.append(token)
+            return False
+        self._waiting.append(token)
+        return True
 
-    def leave(self) -> list[int]:
-        """Return the reads that wait: they fail."""
-        return self._waiting
+    def fail_barriers(self) -> None:
+        """Fail the reads that wait."""
+        self._node.outbox.failed.extend(self._waiting)
+        self._waiting.clear()
 
-    def lose(self) -> None:
+    def check_contact_soon(self) -> None:
         """A connection is gone: see at once whether those who are left can decide."""
         self._said_ms = self._node.now_ms - self._node.settings.heartbeat_ms
 
@@ -90,8 +90,7 @@ class WindowKeeper:
         elif not self._waiting and self._node.now_ms >= self._open_ms:
             self._open()
         if self._waiting and not self._role.is_established:
-            self._node.outbox.failed.extend(self._waiting)
-            self._waiting.clear()
+            self.fail_barriers()
         elif self._waiting and self._is_done:
             for token in self._waiting:
                 self._role.barrier(token)
@@ -103,8 +102,8 @@ class WindowKeeper:
         return self._opened is None and self._journal.commit_index >= self._settled
 
     def _open(self) -> None:
-        journal, last = self._journal, self._journal.last
-        is_quiet = last.index == journal.commit_index and journal.may_change_configuration
+        journal, last = self._journal, self._journal.log.last
+        is_quiet = last.index == journal.commit_index and journal.configurations.may_change
         if not is_quiet or not self._may_last:
             return
         if len(self._node.membership.voters) < 2 or not self._hears_enough(last.index):
@@ -135,9 +134,7 @@ class WindowKeeper:
         return fast is not None and fast.holds(mask_of(membership.electorates[-1].among(near)))
 
     def _say_open(self) -> None:
-        last = self._journal.last
-        after = LogPrefix(last.index, last.chain)
-        self._opened = OpenWindow(self._role.epoch, self._number, after)
+        self._opened = OpenWindow(self._role.epoch, self._number, self._journal.log.end)
         self._said_ms = self._node.now_ms
         self._voting.join(self._opened)
         for peer in self._node.membership.other_voters:
@@ -145,15 +142,15 @@ class WindowKeeper:
 
     def _go_on(self, opened: OpenWindow) -> None:
         node = self._node
-        if self._voting.decided:
-            self._role.skip(self._voting.decided)
-            self._voting.decided = {}
+        for (peer, _disk_id), index in self._voting.take_decided().items():
+            if peer in self._role.progress:
+                self._role.progress[peer].skip(index)
         is_dead = self._is_dead()
         is_stuck = is_dead or self._is_stuck()
         if is_stuck:
-            self._voting.counts.collisions += 1
+            self._node.counts.collisions += 1
             self._pause_ms = min(2 * self._pause_ms, node.settings.pause_ms)
-        elif self._journal.last.index - self._first >= STEADY:
+        elif self._journal.log.last.index - self._first >= STEADY:
             self._pause_ms = node.settings.heartbeat_ms
         if is_stuck or self._is_unwanted or self._waiting or not self._may_last:
             self._close(opened, is_dead=is_dead)
@@ -180,13 +177,13 @@ class WindowKeeper:
             return False
         electorate = self._node.membership.electorates[-1]
         silent = mask_of(set(electorate.voters) - electorate.among(voted))
-        return not checks.may_be_decided(electorate, voted, silent)
+        return not may_be_decided(electorate, voted, silent)
 
     def _is_stuck(self) -> bool:
         """Whether votes behind the log have been undecided for long, or decided without us."""
-        now_ms, last = self._node.now_ms, self._journal.last.index
+        now_ms, last = self._node.now_ms, self._journal.log.last.index
         heard = self._voting.heard.values()
-        is_waiting = self._role.greatest_stored > last or any(
+        is_waiting = any(each.stored > last for each in self._role.progress.values()) or any(
             vote.index > last for known in heard for vote in known.values()
         )
         if not is_waiting or last != self._place:
@@ -194,9 +191,7 @@ class WindowKeeper:
         return now_ms - self._since_ms > self._node.settings.election_ms // 2
 
     def _close(self, opened: OpenWindow, *, is_dead: bool) -> None:
-        last = self._journal.last
-        after = LogPrefix(last.index, last.chain)
-        self._closing = CloseWindow(opened.epoch, opened.window, after)
+        self._closing = CloseWindow(opened.epoch, opened.window, self._journal.log.end)
         self._closing_ms = self._node.now_ms
         self._words = {}
         word = self._voting.close(self._closing)
@@ -231,14 +226,15 @@ class WindowKeeper:
 
     def _go_back(self, forced: list[LogEntry]) -> None:
         """Append what must be, then what else we were offered: that saves it another way here."""
-        journal, before = self._journal, self._journal.last.index
-        offered = [vote.payload for vote in journal.votes]
+        journal, before = self._journal, self._journal.log.last.index
+        offered = [vote.payload for vote in journal.voted]
         journal.append([entry for entry in forced if entry.index > before])
         for payload in offered:
             if all(entry.payload != payload for entry in forced):
                 journal.append_new(EntryKind.OPERATIONS, payload)
-        self._settled = self._role.awaited = journal.last.index
-        self._voting.counts.settled += self._settled - before
+        self._settled = journal.log.last.index
+        self._role.announce_stored(until=self._settled)
+        self._node.counts.settled += self._settled - before
         self._opened = self._closing = None
         pause_ms = self._pause_ms
         if self._is_unwanted:  # whoever wanted the log looks again soon

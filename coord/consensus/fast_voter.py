@@ -1,27 +1,6 @@
-"""Windows: times in which voters append without the leader, and any replica commits by itself.
+"""Fast path: a voter votes for offers, and appends what the votes of all voters decide.
 
-A write from a follower's client waits for four messages: to the leader, to the others, back, and
-back. In a window the follower offers it to all voters, and these tell each other what they have
-stored: two messages. It is Fast Flexible Paxos within the one log; `tests/models/fast.pml` is a
-model of it, `docs/protocol.md` says why it is safe.
-
-W1. Only a leader that is established opens a window, and while it is open only voters append. One
-    joins whose log ends where the leader's does.
-W2. A vote is an entry behind the log, durable before it is told. Its chain covers all before it: so
-    votes are equal only if the whole logs are. What a voter has told to follow a place of the log
-    never changes within the window.
-W3. A fast quorum of equal votes of one window decides. Whoever was offered the same appends it, and
-    votes again for the rest of what it was offered.
-W4. An entry from the leader that is not the first of one's votes voids them all. Who has no vote
-    left after one has to join again, and then takes what it was offered for offered just now.
-W5. The leader closes a window when nothing more can be decided in it, as far as votes tell; or it
-    asks for final words, and appends what these force (`forced`). Then it proposes as ever. So
-    whatever was decided before is in its log: reads wait for that.
-W6. Promises tell the votes, too. To the best history among them a new leader adds what they force,
-    as it was made: with the epoch of the votes.
-W7. Who has lost votes says so: it counts as silent behind those that it can read, and votes only
-    where the others cannot have been. Who owes entries of its log, or has trimmed what it would
-    have to say, gives no word. Where too few words come, somebody else has to lead.
+The rules are in `fast_path`.
 """
 
 from collections import deque
@@ -29,19 +8,11 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-import attrs
-
-from coord.consensus import checks
+from coord.consensus.fast_forced import may_be_decided
+from coord.consensus.invariants import require
 from coord.consensus.log import LogEntry, make_entry
 from coord.consensus.membership import Disk
-from coord.consensus.messages import (
-    CloseWindow,
-    FinalWord,
-    LogPrefix,
-    Offer,
-    OpenWindow,
-    Vote,
-)
+from coord.consensus.messages import CloseWindow, FinalWord, LogPrefix, Offer, OpenWindow, Vote
 from coord.consensus.role import NodeState
 from coord.consensus.settings import IDLE_HEARTBEATS
 
@@ -54,26 +25,14 @@ SILENCE: Final = IDLE_HEARTBEATS + 1
 """Heartbeats without a word of a window after which it is taken for closed."""
 
 
-class WindowCounts:
-    """What became of entries since this replica started, for whoever watches it."""
-
-    def __init__(self) -> None:
-        self.committed = 0
-        """Those that were committed while it followed a leader, or was one."""
-        self.by_votes = 0
-        """Those among them that voters had decided without the leader."""
-        self.collisions = 0
-        """Leader: windows that ended because votes for one place were too different."""
-        self.settled = 0
-        """Leader: entries that it had to append itself when a window ended."""
-
-
 class Voting:
     """One replica as a voter, and as one that learns from the votes of others."""
 
     def __init__(self, node: NodeState) -> None:
         self._node = node
         self._journal = node.journal
+        self._log = node.journal.log
+        self._votes = node.journal.begin_voting()
         self._epoch = node.journal.promised
         self.window = 0
         """The window in which this replica votes; 0: in none."""
@@ -88,9 +47,8 @@ class Voting:
         self._heard_window = 0
         self.heard: dict[Disk, dict[int, LogPrefix]] = {}
         """What each disk has voted for in the newest window, by the chain that it follows."""
-        self.decided: dict[Disk, int] = {}
+        self._decided_by: dict[Disk, int] = {}
         """What was decided last, by each disk that has voted for it: a leader need not send it."""
-        self.counts = WindowCounts()
         self._missed: list[Offer] = []
         """What was offered in a window while this replica did not vote there, or not yet."""
 
@@ -110,40 +68,45 @@ class Voting:
 
     def join(self, message: OpenWindow) -> None:
         """Vote in a window from now on, if our log is the leader's (W1)."""
-        journal, state = self._journal, self._journal.vote_state
-        number, last = message.window, journal.last
+        votes, number, last = self._votes, message.window, self._log.last
         self._open_ms = self._node.now_ms
-        is_over = number < state.window or number <= state.closed
-        if self.window == number or is_over or journal.owed is not None or self.is_slow:
+        is_over = number < votes.window or number <= votes.closed
+        if self.window == number or is_over or self._journal.owed is not None or self.is_slow:
             return
-        if self._lacks_votes(number):
+        if self._lacks_votes(number) or self._log.end != message.after:
             return
-        if LogPrefix(last.index, last.chain) != message.after:
-            return
-        if state.window != number:
-            journal.void = []
-            journal.drop_votes()
-            journal.vote_state = attrs.evolve(state, window=number)
+        votes.join(number)
         self._listen(number)
         self.window, self._end, self._told = number, last.index, last.index
         self._catch_up()
 
     def _catch_up(self) -> None:
         """Vote for what was offered meanwhile, or in vain, as if it came only now (W4)."""
-        offered = [vote.payload for vote in self._journal.void]
+        offered = [vote.payload for vote in self._votes.take_void()]
         offered += [offer.payload for offer in self._missed if offer.window == self.window]
         if offered:
-            self._missed, self._journal.void = [], []
-            newest = *self._journal.in_memory(2 * VOTES_MAX), *self._journal.votes
+            self._missed = []
+            newest = *self._log.in_memory(2 * VOTES_MAX), *self._votes.entries
             known = {entry.payload for entry in newest}
             for payload in offered:
                 if payload not in known and self.may_vote:
-                    self._journal.vote(payload)
+                    self._cast(payload)
+
+    def offer(self, payload: bytes) -> None:
+        """Offer a batch of operations to all voters, and vote for it."""
+        message = Offer(self._journal.promised, self.window, payload)
+        for peer in self._node.membership.other_voters:
+            self._node.outbox.send(peer, message)
+        self._cast(payload)
+
+    def _cast(self, payload: bytes) -> None:
+        require(self.has_epoch, "J4: the log grows in its own epoch")
+        self._votes.cast(self._journal.current_epoch, payload)
 
     def take(self, offer: Offer) -> None:
         """Vote for what is offered, or remember it until this replica votes again."""
         if offer.window == self.window and self.may_vote:
-            self._journal.vote(offer.payload)
+            self._cast(offer.payload)
         elif offer.window > self.window:
             missed = [*(each for each in self._missed if each.window >= offer.window), offer]
             size = sum([len(each.payload) for each in missed])
@@ -152,21 +115,22 @@ class Voting:
 
     def _lacks_votes(self, window: int) -> bool:
         """Whether votes were lost that this replica cast in a window (W7)."""
-        return self._journal.lacks_votes and self._journal.vote_state.window == window
+        return not self._votes.are_all and self._votes.window == window
 
     @property
     def is_slow(self) -> bool:
         """The disk is far behind: outside a window the leader sends no more than it takes."""
-        return self._journal.unstored_bytes > 2 * self._node.settings.limits.window
+        return self._log.unstored_bytes > 2 * self._node.settings.limits.window
 
     @property
     def is_in_window(self) -> bool:
         """This replica votes for what it is offered."""
         if not self.window or not self.has_epoch:
             return False
-        journal, node = self._journal, self._node
+        node = self._node
         is_silent = node.now_ms - self._open_ms > SILENCE * node.settings.heartbeat_ms
-        if is_silent or self.is_slow or (not journal.votes and journal.last.index != self._end):
+        is_overtaken = not self._votes.entries and self._log.last.index != self._end
+        if is_silent or self.is_slow or is_overtaken:
             self.window = 0  # W4
             return False
         return True
@@ -174,7 +138,7 @@ class Voting:
     @property
     def may_vote(self) -> bool:
         """What is offered now would be voted for."""
-        votes = self._journal.votes
+        votes = self._votes.entries
         has_room = len(votes) < VOTES_MAX and (
             sum([len(entry.payload) for entry in votes]) < VOTES_BYTES_MAX
         )
@@ -182,18 +146,18 @@ class Voting:
 
     def flush(self) -> None:
         """Tell all voters what is new among our votes, once it is durable (W2)."""
-        journal = self._journal
-        place = max(0, self._told - journal.last.index)
-        fresh = journal.votes[place:]
+        place = max(0, self._told - self._log.last.index)
+        fresh = self._votes.entries[place:]
         if not fresh or not self.has_epoch:
             return
-        before = journal.votes[place - 1] if place else journal.last
+        before = self._votes.entries[place - 1] if place else self._log.last
         marks = tuple([LogPrefix(each.index, each.chain) for each in (before, *fresh)])
         self._told = fresh[-1].index
-        message = Vote(self._epoch, journal.vote_state.window, self._node.disk[1], marks)
+        message = Vote(self._epoch, self._votes.window, self._node.disk[1], marks)
         for peer in self._node.membership.other_voters:
             self._node.outbox.send_when_durable(peer, message)
-        self._under_way.append((journal.votes_number, message))
+        number = self._journal.number + (not self._votes.are_written)
+        self._under_way.append((number, message))
         self.stored()
 
     def stored(self) -> None:
@@ -207,7 +171,7 @@ class Voting:
         self._listen(message.window)
         if message.window != self._heard_window:
             return
-        disk, last = (sender, message.disk_id), self._journal.last.index
+        disk, last = (sender, message.disk_id), self._log.last.index
         known = self.heard.get(disk, {})
         known.update((before.chain, mark) for before, mark in pairwise(message.marks))
         self.heard[disk] = {
@@ -224,13 +188,13 @@ class Voting:
 
     def next_votes(self) -> dict[Disk, int]:
         """Return the chain for which each disk has voted behind our log."""
-        chain = self._journal.last.chain
+        chain = self._log.last.chain
         return {disk: known[chain].chain for disk, known in self.heard.items() if chain in known}
 
     def _append_decided(self) -> None:
         """Append what a fast quorum has voted for, and vote again for the rest (W3)."""
-        journal, offered = self._journal, self._journal.votes
-        is_ours = journal.vote_state.window == self._heard_window and self.has_epoch
+        journal, offered = self._journal, self._votes.entries
+        is_ours = self._votes.window == self._heard_window and self.has_epoch
         if not offered or not is_ours:
             return
         while (entry := self._decided(offered)) is not None:
@@ -240,35 +204,38 @@ class Voting:
             journal.append([entry])
             journal.commit(entry.index)
             self._end = entry.index
-            self.counts.by_votes += 1
-        journal.void = []
-        if offered and not journal.votes and self.is_in_window:
-            self._told = journal.last.index
+            self._node.counts.by_votes += 1
+        self._votes.take_void()
+        if offered and not self._votes.entries and self.is_in_window:
+            self._told = self._log.last.index
             for vote in offered:
-                journal.vote(vote.payload)
+                self._cast(vote.payload)
 
     def _decided(self, offered: Sequence[LogEntry]) -> LogEntry | None:
         """Return the next entry, if it is decided and made of something that we were offered."""
-        journal, voted = self._journal, self.next_votes()
-        decided = checks.may_be_decided(self._node.membership.electorates[-1], voted, silent=0)
+        voted = self.next_votes()
+        decided = may_be_decided(self._node.membership.electorates[-1], voted, silent=0)
         for vote in offered if decided else ():
             entry = vote
             if vote.chain not in decided:
-                entry = make_entry(journal.last, self._epoch, vote.kind, vote.payload)
+                entry = make_entry(self._log.last, self._epoch, vote.kind, vote.payload)
             if entry.chain in decided:
-                self.decided.update(
+                self._decided_by.update(
                     (disk, entry.index) for disk, chain in voted.items() if chain == entry.chain
                 )
                 return entry
         return None
 
+    def take_decided(self) -> dict[Disk, int]:
+        """Return, once, the last decided index that each disk has voted for."""
+        decided, self._decided_by = self._decided_by, {}
+        return decided
+
     def close(self, message: CloseWindow) -> FinalWord | None:
         """Vote no more up to a window, and say what we have there (W5)."""
-        journal, state = self._journal, self._journal.vote_state
-        if journal.owed is not None:
+        if self._journal.owed is not None:
             return None
-        if state.closed < message.window:
-            journal.vote_state = attrs.evolve(state, closed=message.window)
+        self._votes.close(message.window)
         if self.window <= message.window:
             self.window = 0
         entries = self._behind(message.after, message.window)
@@ -279,16 +246,13 @@ class Voting:
 
     def _behind(self, after: LogPrefix, window: int) -> Sequence[LogEntry] | None:
         """What our log and our votes of a window hold behind a place; None: it was trimmed."""
-        journal = self._journal
-        votes = journal.votes if journal.vote_state.window == window else []
-        if after.index < journal.base.index:
+        votes = self._votes.entries if self._votes.window == window else []
+        if after.index < self._log.base.index:
             return None
-        if journal.holds(after):
+        if self._log.holds(after):
             found: list[LogEntry] = []
-            while (first := after.index + 1 + len(found)) <= journal.last.index:
-                found += journal.entries(first, journal.last.index, VOTES_BYTES_MAX)
+            while (first := after.index + 1 + len(found)) <= self._log.last.index:
+                found += self._log.entries(first, self._log.last.index, VOTES_BYTES_MAX)
             return found + votes
-        for place, entry in enumerate(votes, 1):
-            if (entry.index, entry.chain) == (after.index, after.chain):
-                return votes[place:]
-        return ()
+        count = self._votes.count_until(after)
+        return votes[count:] if count else ()

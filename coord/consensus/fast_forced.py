@@ -6,13 +6,17 @@ two fast quorums in one voter: so its words leave at most one entry a slot that 
 """
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
-from coord.consensus import checks
+from coord.consensus.journal import Journal
 from coord.consensus.log import LogEntry, follows
 from coord.consensus.membership import Disk, Electorate
-from coord.consensus.messages import LogPrefix
+from coord.consensus.messages import LogPrefix, Promise, VotersPromise
 from coord.frozen import frozen
 from coord.quorums.expression import mask_of
+
+UNTOLD: Final = 0
+"""Stands for the chain of an entry that no voter has reported."""
 
 
 @frozen
@@ -23,6 +27,35 @@ class Word:
     """Consecutive entries that it has voted for."""
     are_all: bool = True
     """It has lost none that followed them."""
+
+
+def may_be_decided(electorate: Electorate, voted: dict[Disk, int], silent: int) -> set[int]:
+    """Return the chains for which a fast quorum has voted, if the silent voted likewise.
+
+    `voted`: for what each disk has voted in one place of the log. `silent`: the mask of the voters
+    of whom that is not known; 0 where it matters what is decided already. UNTOLD is among the
+    chains where the silent may have decided something by themselves.
+    """
+    fast = electorate.system.replicates_fast
+    masks = {UNTOLD: silent}
+    for disk, chain in voted.items():
+        masks[chain] = masks.get(chain, silent) | mask_of(electorate.among((disk,)))
+    return {chain for chain, mask in masks.items() if fast is not None and fast.holds(mask)}
+
+
+def promised_words(
+    disk: Disk, journal: Journal, promises: Mapping[int, Promise], epoch: int
+) -> dict[Disk, Word]:
+    """Return what a candidate and its promisers have voted for in the best history's epoch (W6)."""
+    words = {disk: Word()}
+    if journal.current_epoch == epoch and journal.votes is not None:
+        words[disk] = Word(journal.votes.entries, journal.votes.are_all)
+    for peer, promise in promises.items():
+        if promise.is_whole:
+            words[peer, promise.disk_id] = Word()
+            if promise.current_epoch == epoch and isinstance(promise, VotersPromise):
+                words[peer, promise.disk_id] = Word(promise.entries, promise.are_all)
+    return words
 
 
 def forced_entries(
@@ -47,10 +80,10 @@ def forced_entries(
                 entry = word.entries[place]
                 voted[disk] = entry.chain
                 entries[entry.chain] = entry
-        possible = checks.may_be_decided(electorate, voted, silent)
+        possible = may_be_decided(electorate, voted, silent)
         if not possible:
             return forced
-        if len(possible) > 1 or checks.UNTOLD in possible:
+        if len(possible) > 1 or UNTOLD in possible:
             return None
         chain = possible.pop()
         forced.append(entries[chain])
