@@ -24,9 +24,9 @@ MACHINERY = {
     "Cache": "end follow",
     "Claim": "lose settle",
     "Guard": "checks demand",
-    "Held": "given_back lose",
+    "Held": "block given_back lose",
     "Kept": "renew stop",
-    "Lease": "given_back look lose renew stop",
+    "Lease": "block given_back look lose renew stop",
     "ExportedSession": "resumable",
     "Member": "be_checked run stop",
     "Session": "end doubt_beside lose_holds",
@@ -125,7 +125,8 @@ def names() -> Iterator[Named]:
 
 def _members(name: str, cls: type) -> Iterator[Named]:
     hidden = MACHINERY.get(name, "").split()
-    own = [cls] if cls is not client.Client else cls.__mro__[:-1]
+    has_private_base = cls in (client.Client, client.Held, client.Lease)
+    own = cls.__mro__[:-1] if has_private_base else [cls]
     for member, value in ((m, v) for each in own for m, v in vars(each).items()):
         if member.startswith("_") or member in hidden or getattr(value, "__doc__", None) is None:
             continue

@@ -45,19 +45,14 @@ from coord.client.instruments import (
     Timing,
 )
 from coord.client.recipes.barriers import Barrier, Round
+from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.discovery import Discovery, Instance, NoInstance, StrategyName
 from coord.client.recipes.election import Backoff, Leader, Term
+from coord.client.recipes.fence import Fence, StoredFence
 from coord.client.recipes.keeping import Kept
 from coord.client.recipes.layouts import LayoutName
 from coord.client.recipes.lease import Lease
-from coord.client.recipes.locks import (
-    Contending,
-    Fence,
-    Held,
-    LockDescription,
-    ReadHeld,
-    StoredFence,
-)
+from coord.client.recipes.locks import Held, ReadHeld
 from coord.client.recipes.membership import Member
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import Claim, Entry, WorkQueue

@@ -24,6 +24,7 @@ __all__ = ["Ended", "connect", "entered", "fail_after", "shared"]
 
 _ELSEWHERE = {
     "Ensemble": "coord.client.testing",
+    "BaseHold": "coord.client.recipes.holding",
     "Iteration": "coord.client.watches",
     "Operations": "coord.client.operations",
 }

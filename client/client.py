@@ -32,6 +32,7 @@ from coord.client.events import Event, Events, FilledEvents, Resynced
 from coord.client.instruments import ClientStanding, Instrument, Instruments, State
 from coord.client.operations import Operations
 from coord.client.recipes.barriers import Barrier, DoubleBarrier, Round, entered
+from coord.client.recipes.description import LockDescription, describe
 from coord.client.recipes.discovery import (
     EJECT_AFTER,
     EJECT_SECONDS,
@@ -40,6 +41,7 @@ from coord.client.recipes.discovery import (
     discovery,
 )
 from coord.client.recipes.election import Backoff, Observation, Term, run_leader
+from coord.client.recipes.fence import StoredFence
 from coord.client.recipes.health import CHECK_SECONDS, HealthCheck
 from coord.client.recipes.keeping import KEPT_SECONDS, Kept, KeptPlace, keeping
 from coord.client.recipes.layouts import (
@@ -55,17 +57,9 @@ from coord.client.recipes.layouts import (
 from coord.client.recipes.lease import Lease, LeaseContender, leased
 from coord.client.recipes.leftovers import Janitor
 from coord.client.recipes.lines import Lines
-from coord.client.recipes.locks import (
-    Held,
-    LockDescription,
-    Queue,
-    ReadHeld,
-    StoredFence,
-    describe,
-    hold,
-    hold_all,
-)
+from coord.client.recipes.locks import Held, ReadHeld, hold, hold_all
 from coord.client.recipes.membership import Member, Members, membership
+from coord.client.recipes.queue import Queue
 from coord.client.recipes.semaphore import Semaphore
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import (
@@ -301,7 +295,7 @@ class Client(Operations):
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(LOCKS, layout, "lock"), data, prove)
-        return patiently(wait, partial(hold, Held, path, queue, self._nursery))
+        return patiently(wait, partial(hold, Held, path, queue))
 
     def write_lock(
         self,
@@ -327,7 +321,7 @@ class Client(Operations):
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return patiently(wait, partial(hold, Held, path, queue, self._nursery))
+        return patiently(wait, partial(hold, Held, path, queue))
 
     def read_lock(
         self,
@@ -355,9 +349,7 @@ class Client(Operations):
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        reading = attrs.evolve(queue, kind="read")
-        make = partial(ReadHeld, queue=reading, nursery=self._nursery)
-        return patiently(wait, partial(hold, make, path, reading, self._nursery))
+        return patiently(wait, partial(hold, ReadHeld, path, attrs.evolve(queue, kind="read")))
 
     def lock_all(
         self,
@@ -389,7 +381,7 @@ class Client(Operations):
             raise ValueError("a lock is named twice")
         chosen = layout_of(LOCKS, layout, "lock")
         queues = [(path, self._queue(path, chosen, data, prove)) for path in sorted(paths)]
-        return patiently(wait, partial(hold_all, queues, self._nursery))
+        return patiently(wait, partial(hold_all, queues))
 
     def semaphore(
         self,
@@ -427,14 +419,14 @@ class Client(Operations):
         full = self._below_root(path)
         door = self._queue(path, chosen.door_layout, data, prove)
         semaphore = Semaphore(
+            *self._shared(prove),
             attrs.evolve(door, parent=chosen.door.format(path=full)),
             chosen.permits.format(path=full),
             chosen,
             None if chosen.limit is None else chosen.limit.format(path=full),
             limit,
-            data,
         )
-        return patiently(wait, partial(hold, Held, path, semaphore, self._nursery))
+        return patiently(wait, partial(hold, Held, path, semaphore))
 
     async def set_limit(self, path: str, limit: int) -> None:
         """Change the limit of a semaphore, which counts at once for all that want a permit.
@@ -476,9 +468,7 @@ class Client(Operations):
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
-        return patiently(
-            wait, partial(hold, partial(Term, queue=queue), path, queue, self._nursery)
-        )
+        return patiently(wait, partial(hold, Term, path, queue))
 
     def observe(self, path: str, *, layout: LayoutName = "coord") -> Observation:
         """Iterate over who leads: `Leader`, or None while nobody does.
@@ -589,9 +579,7 @@ class Client(Operations):
         prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
         """
         refuse_fraction("count", count)
-        barrier = DoubleBarrier(self._calls, self._janitor, self._below_root(path), count,
-                                self._how(prove))  # fmt: skip
-        return entered(barrier, path, self._nursery)
+        return entered(DoubleBarrier(*self._shared(prove), self._below_root(path), count), path)
 
     def member(
         self,
@@ -693,10 +681,8 @@ class Client(Operations):
             if number < 1:
                 raise ValueError(f"{name} must be 1 at least, not {number}")
         places = QueuePaths(self._below_root(path))
-        how = self._how(prove)
-        entries = Entries(self._calls, places, bucket_entries)
-        claims = Claims(self._calls, self._janitor, places, how, attempts, self._lines)
-        return WorkQueue(path, entries, claims, self._full, self._nursery)
+        claims = Claims(*self._shared(prove), places, attempts, self._full)
+        return WorkQueue(path, Entries(self._calls, places, bucket_entries), claims)
 
     def lease(
         self, path: str, seconds: float, data: bytes = b"", *, wait: bool | float = True
@@ -718,9 +704,8 @@ class Client(Operations):
         refuse_odd_data(data)
         refuse_no_number("seconds", seconds)
         door = self._queue(path, LOCKS["kazoo"], data, None)
-        leasing = LeaseContender(self._calls, self._janitor, self._below_root(path), seconds, data,
-                                 door)  # fmt: skip
-        return patiently(wait, partial(leased, leasing, path, self._nursery))
+        leasing = LeaseContender(*self._shared(None), door, seconds)
+        return patiently(wait, partial(leased, leasing, path))
 
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
@@ -749,15 +734,14 @@ class Client(Operations):
 
     def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> Queue:
         refuse_odd_data(data)
-        how = self._how(prove)
-        parent = self._below_root(path)
-        return Queue(self._calls, self._janitor, parent, layout, data, how, self._lines)
+        return Queue(*self._shared(prove), self._below_root(path), layout, data)
 
-    def _how(self, prove: Prove | None) -> Prove:
-        """Return which replies prove a hold."""
+    def _shared(self, prove: Prove | None) -> tuple[Calls, Janitor, Lines, trio.Nursery, Prove]:
+        """Return what every `Acquirer` of this client is made with."""
         if prove not in (None, *get_args(Prove)):
             raise ValueError(f'prove must be "sync" or "ping", not {prove!r}')
-        return prove or self._calls.loop.settings.config.prove
+        prove = prove or self._calls.loop.settings.config.prove
+        return self._calls, self._janitor, self._lines, self._nursery, prove
 
     def _below_root(self, path: str) -> str:
         full = self._full(path)

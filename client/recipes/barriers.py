@@ -44,17 +44,18 @@ from contextlib import suppress
 from functools import partial
 
 import attrs
-import trio
 
 from coord.client.calls import Calls, once_permitted
 from coord.client.errors import ReplyLost
 from coord.client.recipes import multi
+from coord.client.recipes.holding import Acquirer, Place
 from coord.client.recipes.layouts import BARE_KAZOO
 from coord.client.recipes.leftovers import Janitor, Leftover
-from coord.client.recipes.locks import Displaced, Held, Place, holding, join, prove
+from coord.client.recipes.locks import Held
 from coord.client.recipes.multi import MultiFailed
+from coord.client.recipes.queue import Displaced, join, wait_until_gone
 from coord.client.scopes import scope
-from coord.client.session import Prove, Session
+from coord.client.session import Session
 from coord.client.waiting import waiting_for
 from coord.client.watch_registry import WatchSet
 from coord.frozen import define, frozen
@@ -225,19 +226,12 @@ class Round(Held):
 
 
 @frozen
-class DoubleBarrier:
-    """What enters one double barrier."""
+class DoubleBarrier(Acquirer):
+    """Enters and leaves one double barrier."""
 
-    calls: Calls
-    """The requests of the client."""
-    janitor: Janitor
-    """Takes znodes away."""
     parent: str
-    """The barrier."""
     count: int = attrs.field()
-    """How many begin together."""
-    prove: Prove
-    """Which replies prove that a session lives."""
+    """How many members begin together."""
 
     @count.validator
     def _check_count(self, _attribute: object, count: int) -> None:
@@ -259,17 +253,14 @@ class DoubleBarrier:
         await self._refuse_kazoos()
         while True:
             session = await self.calls.loop.attached()
-            member = Participant(session, Leftover(session, self.members, uuid.uuid4().hex))
-            try:
-                await self._join(member)
-                await self._wait_for_round(member)
-                await prove(self.calls, session, self.prove)
-            except (SessionExpired, Displaced):
-                await self.janitor.remove(member.leftover)
-            except BaseException:
-                await self.janitor.remove(member.leftover)
-                raise
-            else:
+            member = Participant(Leftover(session, self.members, uuid.uuid4().hex))
+            with suppress(SessionExpired, Displaced):
+                async with self._attempt(member):
+                    path = f"{self.members}/{member.leftover.marker}-"
+                    flag = CreateFlag.EPHEMERAL_SEQUENTIAL
+                    create = partial(self.calls.create, path, b"", flag, session=session)
+                    await join(self.calls, member, create)
+                    await self._wait_for_round(member)
                 return member
 
     async def _refuse_kazoos(self) -> None:
@@ -284,12 +275,6 @@ class DoubleBarrier:
         """Wait until all members of the round have left; let the next one begin."""
         await self._wait_until_gone(member.round)
         await self._empty(member.version)
-
-    async def _join(self, member: Participant) -> None:
-        path = f"{self.members}/{member.leftover.marker}-"
-        flag = CreateFlag.EPHEMERAL_SEQUENTIAL
-        create = partial(self.calls.create, path, b"", flag, session=member.session)
-        await join(self.calls, member, create)
 
     async def _wait_for_round(self, member: Participant) -> None:
         session = member.session
@@ -330,42 +315,30 @@ class DoubleBarrier:
         except ReplyLost:
             return True  # the next look tells
         except MultiFailed as failed:
-            # One has left, or another was faster.
-            if not isinstance(failed.error, NoNode | BadVersion):
-                raise failed.error from None
+            failed.raise_unless(NoNode, BadVersion)  # a member has left, or another was faster
         return True
 
     async def _empty(self, version: int) -> None:
         request = SetDataRequest(self.round, b"", version)
-        while True:
-            try:
-                await self.calls.write(OpCode.SET_DATA, request)
-            except ReplyLost:
-                continue
-            except (BadVersion, NoNode):
-                return
-            else:
-                return
+        with suppress(BadVersion, NoNode):
+            while True:
+                with suppress(ReplyLost):
+                    await self.calls.write(OpCode.SET_DATA, request)
+                    return
 
     async def _wait_until_gone(self, names: Sequence[str], session: Session | None = None) -> None:
         for name in names:
-            path = f"{self.members}/{name}"
-            with WatchSet(self.calls.watches) as watched:
-                while True:
-                    watched.expect(path, WatcherType.DATA)
-                    if await self.calls.exists(path, watch=True, session=session) is None:
-                        break
-                    await watched.wait()
+            await wait_until_gone(self.calls, f"{self.members}/{name}", session)
 
 
 @scope
-async def entered(barrier: DoubleBarrier, path: str, nursery: trio.Nursery) -> AsyncIterator[Round]:
+async def entered(barrier: DoubleBarrier, path: str) -> AsyncIterator[Round]:
     """Enter, run the body, and leave together with the others; at once when the body fails."""
     with waiting_for(f"the others to enter the barrier {path}", barrier.calls.loop):
         member = await barrier.enter()
-    held = Round(path, member.token, barrier.prove, member, barrier.calls,
+    held = Round(path, member.token, source=barrier, place=member,
                  number=member.number, count=len(member.round))  # fmt: skip
-    async with holding(held, nursery, barrier.janitor):
+    async with held.block():
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
         await barrier.leave(member)

@@ -15,13 +15,17 @@ from attrs.validators import ge, gt
 
 from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
+from coord.client.recipes import multi
 from coord.client.recipes.layouts import ELECTIONS
-from coord.client.recipes.locks import Displaced, Held, Queue
+from coord.client.recipes.locks import Held
+from coord.client.recipes.multi import MultiFailed
+from coord.client.recipes.queue import Queue
 from coord.client.watch_registry import Waiter
 from coord.client.watches import Iteration
 from coord.frozen import define, frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
+from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
 
@@ -81,12 +85,12 @@ class Term(Held):
         await serve(term)
     """
 
-    _queue: Queue = attrs.field(kw_only=True, repr=False)
+    _source: Queue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _value: bytes = attrs.field(init=False)
 
     @_value.default
     def _first_value(self) -> bytes:
-        return self._queue.data
+        return self._source.data
 
     @property
     def value(self) -> bytes:
@@ -158,14 +162,34 @@ class Term(Held):
         whose clients would not stand again.
         """
         self._demand_block()
-        if self._queue.layout is not ELECTIONS["coord"]:
+        if self._source.layout is not ELECTIONS["coord"]:
             raise ValueError("in the layout of another library nobody can say who leads next")
-        try:
-            if not await self._queue.put_next(self._place, data):
-                raise LookupError(f"nobody with the data {data!r} waits to lead {self.path}")
-        except Displaced:
-            raise self._error("its znode was deleted") from None
+        still_leads = multi.check(self._place.path)
+        # The contenders in between lose their znodes, and so join again at the end.
+        while True:
+            deletes = await self._deletes_before(data)
+            try:
+                await multi.commit(self._calls, still_leads, *deletes, session=self.session)
+                break
+            except ReplyLost:
+                continue
+            except MultiFailed as failed:
+                if failed.place == 0:
+                    raise self._error("its znode was deleted") from None
+                failed.raise_unless(NoNode)  # a contender has left meanwhile
         self.resign()
+
+    async def _deletes_before(self, data: bytes) -> list[MultiOperation]:
+        """Return the deletes of all that wait ahead of the first contender with these data."""
+        deletes: list[MultiOperation] = []
+        for each in await self._source.contenders(self.session):
+            path = f"{self._source.parent}/{each.name}"
+            if path != self._place.path:
+                with suppress(NoNode):
+                    if (await self._calls.get(path, session=self.session)).data == data:
+                        return deletes
+                    deletes.append(multi.delete(path))
+        raise LookupError(f"nobody with the data {data!r} waits to lead {self.path}")
 
 
 @frozen

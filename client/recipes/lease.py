@@ -38,22 +38,14 @@ import attrs
 import trio
 
 from coord.client.calls import Calls, once_permitted
-from coord.client.errors import (
-    BLOCK_ENDED,
-    CLOSED,
-    ClientClosed,
-    LockLost,
-    NothingToGuard,
-    ReplyLost,
-)
+from coord.client.errors import CLOSED, ClientClosed, LockLost, ReplyLost
 from coord.client.recipes import lease_holder, multi
-from coord.client.recipes.leftovers import Janitor, Leftover
-from coord.client.recipes.locks import Queue
+from coord.client.recipes.holding import Acquirer, BaseHold, Place
+from coord.client.recipes.leftovers import Leftover
 from coord.client.recipes.multi import MultiFailed
+from coord.client.recipes.queue import Queue
 from coord.client.scopes import scope
 from coord.client.session import DRIFT, MARGIN
-from coord.client.standstill import watch_end
-from coord.client.transactions import Guard
 from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode
 from coord.frozen import define, frozen
@@ -105,13 +97,14 @@ class LeaseTerm(Leftover):
             try:
                 await multi.commit(calls, *ends)
             except MultiFailed as failed:
-                if failed.place != 2 and not isinstance(failed.error, BadVersion):
-                    raise failed.error from None
+                if failed.place != 2:  # kazoo may have deleted `lease_holder` meanwhile
+                    failed.raise_unless(BadVersion)
             else:
                 return
 
 
-class Lease:
+@define(eq=False)
+class Lease(BaseHold):
     """A lease, while its block runs.
 
     async with zk.lease("/leases/report", 60) as lease:
@@ -121,75 +114,28 @@ class Lease:
     print(lease.lost)
     """
 
-    def __init__(
-        self, calls: Calls, path: str, term: LeaseTerm, seconds: float, record: bytes
-    ) -> None:
-        self.path = path
-        """The lease, as it was asked for."""
-        self.token: int = term.token
-        """The fencing token: greater than that of every holder before."""
-        self.seconds = seconds
-        """For how long each renewal is good."""
-        self.scope = trio.CancelScope()
-        """That of the body."""
-        self._body = trio.lowlevel.current_task()
-        self._calls = calls
-        self._term = term
-        self._record = record
-        self._reason: str | None = None
-        self._renewing = trio.CancelScope()
-        self._stopped = trio.Event()
+    seconds: float
+    """How long each renewal lasts."""
+    _term: LeaseTerm = attrs.field(repr=False)
+    _source: "LeaseContender" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
+    _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 
-    def guard(self) -> Guard:
-        """Return what lets a transaction fail, with NoNode, unless this term stands.
+    def _deadline(self) -> float:
+        return self._term.sent_at + self.seconds * (1 - DRIFT - MARGIN)
 
-        async with zk.lease("/leases/report", 60) as lease, zk.transaction() as both:
-            both.add(lease.guard())
-            both.set_data("/state", b"...")
+    def _overdue(self) -> str:
+        return super()._overdue() if self._calls.loop.is_forked else "its last renewal is too old"
 
-        Raises LockLost when the block has ended.
-        """
-        if self._term.is_unwanted:
-            raise NothingToGuard(self.path, self.token, self._reason or BLOCK_ENDED)
-        assert self._term.path is not None
-        return Guard(self._term.path, is_over=lambda: self._term.is_unwanted)
+    def _start_watching(self) -> None:
+        self._source.nursery.start_soon(self.renew)
+        self._source.nursery.start_soon(self.look)
+        self._calls.loop.leases.add(self)
 
-    def check(self) -> None:
-        """Raise LockLost unless the term stands for certain: for use before each side effect."""
-        if self.seconds_left() <= 0:
-            raise LockLost(self.path, self.token, self.lost or "its last renewal is too old")
-
-    def seconds_left(self) -> float:
-        """Return for how long the term stands without another renewal.
-
-        0 when it is lost, or the block has ended.
-        """
-        return 0.0 if self._term.is_unwanted else self._seconds_proved()
-
-    def _seconds_proved(self) -> float:
-        if self._reason is not None or self._calls.loop.is_forked:
-            return 0.0  # a fork does not hear of the end
-        deadline = self._term.sent_at + self.seconds * (1 - DRIFT - MARGIN)
-        return max(0.0, deadline - self._calls.loop.settings.clock())
-
-    @property
-    def lost(self) -> str | None:
-        """Why it is not held any more, if only since its block has ended; None while it is held.
-
-        A loss comes out of the block as LockLost.
-        """
-        return self._reason or (BLOCK_ENDED if self._term.is_unwanted else None)
-
-    def lose(self, reason: str) -> None:
-        """End it: the body is cancelled. For the client's own use."""
-        if self._reason is None:
-            self._reason = reason
-            self.scope.cancel()
-            watch_end(self.path, self._body, lambda: self._term.is_unwanted)
-
-    async def given_back(self) -> None:
-        """Wait until its body has ended, and its term has gone. For the client's own use."""
-        await self._term.done.wait()
+    async def _stop_watching(self) -> None:
+        if self in self._calls.loop.leases:  # else the tasks could not be started
+            self._calls.loop.leases.remove(self)
+            await self.stop()
 
     async def renew(self) -> None:
         """Renew it until `stop`. For the client's own use."""
@@ -242,14 +188,13 @@ class Lease:
         try:
             renewed, _ = await multi.commit(
                 self._calls,
-                multi.set_data(term.path, self._record),
+                multi.set_data(term.path, self._source.record),
                 multi.set_data(alias, lease_holder.record(term.marker, end), version),
             )
         except ReplyLost:
             return False
         except MultiFailed as failed:
-            if not isinstance(failed.error, BadVersion):
-                raise failed.error from None
+            failed.raise_unless(BadVersion)
             return False  # an attempt before this one arrived late, or kazoo has it: look again
         assert isinstance(renewed.reply, SetDataReply)
         term.ahead = renewed.reply.stat.mtime / 1000 - self._calls.loop.settings.clock()
@@ -257,21 +202,12 @@ class Lease:
 
 
 @frozen
-class LeaseContender:
-    """What takes one lease."""
+class LeaseContender(Acquirer):
+    """Takes one lease."""
 
-    calls: Calls
-    """The requests of the client."""
-    janitor: Janitor
-    """Gives it back."""
-    parent: str
-    """The lease."""
-    seconds: float = attrs.field()
-    """For how long a renewal shall be good."""
-    data: bytes
-    """What we say of ourselves."""
     door: Queue
-    """The lock with which kazoo takes the lease, and the lines of this client's tasks."""
+    """The lock under which kazoo takes the lease. It has our path and data, too."""
+    seconds: float = attrs.field()
     _ends: dict[int, float] = attrs.field(factory=dict, init=False)
     """When the term of others ends by our own clock, by the zxid of its last renewal."""
 
@@ -281,15 +217,25 @@ class LeaseContender:
             raise ValueError(f"a lease is good for some seconds, not for {seconds}")
 
     @property
+    def parent(self) -> str:
+        """The znode of the lease."""
+        return self.door.parent
+
+    @property
     def record(self) -> bytes:
         """What the znode of our term holds."""
-        return f"{self.seconds!r}\n".encode() + self.data
+        return f"{self.seconds!r}\n".encode() + self.door.data
 
-    async def acquire(self, *, wait: bool) -> LeaseTerm:
-        """Begin a term, once there is none. Cancelled at any point, it leaves nothing behind."""
+    async def acquire(self, *, wait: bool) -> Place:
+        """Begin a term once no other term stands."""
+        turn = await self.lines.take(f"{self.parent} as a lease", alone=True, wait=wait)
+        return await self._in_turn(turn, self._acquire(wait=wait))
+
+    async def _acquire(self, *, wait: bool) -> Place:
         session = await self.calls.loop.attached()
         marker = uuid.uuid4().hex
-        term = LeaseTerm(session, self.parent, marker, f"{self.parent}/term-{marker}")
+        path = f"{self.parent}/term-{marker}"
+        term = LeaseTerm(session, self.parent, marker, path)
         try:
             with WatchSet(self.calls.watches) as watched:
                 begin = partial(self._begin, term, watched, wait=wait)
@@ -298,7 +244,7 @@ class LeaseContender:
         except BaseException:
             await self.janitor.remove(term)
             raise
-        return term
+        return Place(term, path, term.token)
 
     async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> bool:
         """Begin the term, or wait until it is worth another look."""
@@ -378,8 +324,7 @@ class LeaseContender:
             await self.calls.sync()
             return False
         except MultiFailed as failed:
-            if not isinstance(failed.error, BadVersion | NoNode | NodeExists):
-                raise failed.error from None
+            failed.raise_unless(BadVersion, NoNode, NodeExists)
             return False
         assert isinstance(begun.reply, SetDataReply)
         term.token = begun.reply.stat.mzxid
@@ -413,50 +358,14 @@ class LeaseContender:
 
 
 @scope
-async def leased(
-    leasing: LeaseContender, path: str, nursery: trio.Nursery, *, wait: bool = True
-) -> AsyncIterator[Lease]:
-    """Take a lease, hold it while the body runs, and give it back."""
-    with leasing.calls.waiting_for("the lease", leasing.parent):
-        turn = await leasing.door.lines.take(f"{leasing.parent} as a lease", alone=True, wait=wait)
-    try:
-        async with _leased(leasing, path, nursery, wait=wait) as lease:
-            yield lease
-    finally:
-        turn.leave()
-
-
-@scope
-async def _leased(
-    leasing: LeaseContender, path: str, nursery: trio.Nursery, *, wait: bool
-) -> AsyncIterator[Lease]:
-    with leasing.calls.waiting_for("the lease", leasing.parent):
-        term = await leasing.acquire(wait=wait)
-    lease = Lease(leasing.calls, path, term, leasing.seconds, leasing.record)
-    if lease.seconds_left() <= 0:  # another may have it by now
-        await leasing.janitor.remove(term)
+async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncIterator[Lease]:
+    """Take a lease, and hold it while the body runs."""
+    with source.calls.waiting_for("the lease", source.parent):
+        place = await source.acquire(wait=wait)
+    assert isinstance(place.leftover, LeaseTerm)
+    lease = Lease(path, place.token, source.seconds, place.leftover, source=source, place=place)
+    if lease.seconds_left() <= 0:  # another client may have it by now
+        await source.release(place)
         raise LockLost(path, lease.token, "its beginning was not answered in time")
-    error: Exception | None = None
-    nursery.start_soon(lease.renew)
-    nursery.start_soon(lease.look)
-    leasing.calls.loop.leases.add(lease)
-    try:
-        try:
-            with lease.scope:
-                yield lease
-        except Exception as raised:  # noqa: BLE001  (it is raised again when all is known)
-            error = raised
-        if lease._seconds_proved() <= 0:  # noqa: SLF001
-            lease.lose("its last renewal is too old")
-    finally:
-        term.is_unwanted = True  # from here on it says that it has ended
-        leasing.calls.loop.leases.discard(lease)
-        await lease.stop()
-        await leasing.janitor.remove(term)
-    if lease._reason is not None:  # noqa: SLF001
-        lost = LockLost(path, lease.token, lease._reason)  # noqa: SLF001
-        if error is not None:
-            lost.add_note(f"meanwhile the body raised {error!r}")
-        raise lost from error
-    if error is not None:
-        raise error
+    async with lease.block():
+        yield lease

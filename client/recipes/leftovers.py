@@ -77,8 +77,7 @@ class Leftover:
         try:
             await multi.commit(calls, *map(multi.delete, paths), session=self.session)
         except MultiFailed as failed:
-            if not isinstance(failed.error, NoNode):
-                raise failed.error from None
+            failed.raise_unless(NoNode)
             for each in paths:  # somebody has deleted one of them
                 with suppress(NoNode):
                     await calls.delete(each, session=self.session)

@@ -28,7 +28,11 @@ class MultiFailed(Exception):  # noqa: N818  (it says what happened to the multi
         self.place = place
         """Which one failed, counted from 0."""
         self.error = error
-        """Why."""
+
+    def raise_unless(self, *expected: type[ZooKeeperError]) -> None:
+        """Raise the error of the failed write, unless the caller expects it."""
+        if not isinstance(self.error, expected):
+            raise self.error from None
 
 
 def create(

@@ -22,20 +22,14 @@ from functools import partial
 
 import trio
 
-from coord.client.calls import OPEN_ACL, Calls
+from coord.client.calls import OPEN_ACL
 from coord.client.errors import LockLost, ReplyLost
+from coord.client.recipes.holding import Acquirer, Place
 from coord.client.recipes.layouts import BARE_KAZOO, SemaphoreLayout
-from coord.client.recipes.leftovers import Janitor, Leftover
-from coord.client.recipes.locks import (
-    Displaced,
-    PinnedCalls,
-    Place,
-    Queue,
-    create,
-    join,
-    prove,
-)
-from coord.client.session import Prove, Session
+from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.pinned import PinnedCalls
+from coord.client.recipes.queue import Displaced, Queue, create, join
+from coord.client.session import Session
 from coord.client.transactions import Guard, Standing
 from coord.client.watch_registry import WatchSet
 from coord.frozen import frozen
@@ -45,7 +39,7 @@ from coord.wire.requests import CheckRequest, CreateRequest, SetDataRequest
 
 
 @frozen
-class Semaphore:
+class Semaphore(Acquirer):
     """The permits of one semaphore, and the door before them."""
 
     door: Queue
@@ -58,29 +52,9 @@ class Semaphore:
     """The znode with the limit; None where every client is told it."""
     limit: int | None
     """The limit to write where there is none yet; None: somebody else has written it."""
-    data: bytes
-    """What our permits hold: who we are."""
 
-    @property
-    def calls(self) -> Calls:
-        """The requests of the client."""
-        return self.door.calls
-
-    @property
-    def janitor(self) -> Janitor:
-        """Takes znodes away."""
-        return self.door.janitor
-
-    @property
-    def prove(self) -> Prove:
-        """Which replies prove that our session lives."""
-        return self.door.prove
-
-    async def acquire(self, *, wait: bool = True) -> Place:
-        """Go through the door and take a permit. Without `wait`, raise WouldBlock if none is free.
-
-        Cancelled at any point, it leaves nothing behind.
-        """
+    async def acquire(self, *, wait: bool) -> Place:
+        """Pass the door and take a permit."""
         if not wait:
             await self._look()
         while True:
@@ -103,14 +77,10 @@ class Semaphore:
         marker = self.door.layout.marker()
         alias = self.layout.alias
         aliases = () if alias is None else (alias.format(path=self.limit_path, marker=marker),)
-        place = Place(session, Leftover(session, self.permits, marker, aliases=aliases))
-        try:
+        place = Place(Leftover(session, self.permits, marker, aliases=aliases))
+        async with self._attempt(place):
             await self._take(place, entry, version)
-            await self.door.release(entry)  # before the proof, for it takes a while
-            await prove(self.calls, session, self.prove)
-        except BaseException:
-            await self.janitor.remove(place.leftover)
-            raise
+            await self.door.release(entry)  # this takes time, so it must precede the proof
         return place
 
     async def _look(self) -> None:
@@ -196,7 +166,7 @@ class Semaphore:
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if self.layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]
         wanted += [(alias, CreateFlag.EPHEMERAL) for alias in place.leftover.aliases]
-        requests = [CreateRequest(path, self.data, OPEN_ACL, each) for path, each in wanted]
+        requests = [CreateRequest(path, self.door.data, OPEN_ACL, each) for path, each in wanted]
         make = partial(create, pinned, place.leftover, requests)
         try:
             await join(self.calls, place, make, container=self._has_containers)

@@ -43,12 +43,12 @@ from coord.client.connection import Decode
 from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi, once
-from coord.client.recipes.leftovers import Janitor, Leftover
-from coord.client.recipes.lines import Lines
-from coord.client.recipes.locks import Held, Place, holding, prove, watch_own_znode
+from coord.client.recipes.holding import Acquirer, Place
+from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.locks import Held
 from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
-from coord.client.session import Prove, Session
+from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
 from coord.client.waiting import patiently, waiting_for
 from coord.client.watch_registry import WatchSet
@@ -299,10 +299,10 @@ class Claimed(Place):
     @property
     def entry(self) -> str:
         """The path of the entry."""
-        return f"{self.bucket.path}/{self.path.rpartition('/')[2]}"
+        return f"{self.bucket.path}/{self.name}"
 
     @property
-    def settlement(self) -> tuple[MultiOperation, MultiOperation]:
+    def deletes(self) -> tuple[MultiOperation, MultiOperation]:
         """What makes an end of the entry and of the claim, if it is still this one."""
         return multi.delete(self.entry, self.attempt), multi.delete(self.path)
 
@@ -317,49 +317,46 @@ class Claim(Held):
     print(claim.is_finished)
     """
 
-    _claimed: Claimed = attrs.field(kw_only=True, repr=False)
-    _last_attempt: int = attrs.field(kw_only=True, repr=False)
-    _full: Paths = attrs.field(kw_only=True, repr=False)
-    _marks: str = attrs.field(kw_only=True, repr=False)
-    _nursery: trio.Nursery = attrs.field(kw_only=True, repr=False)
-    _is_settling: bool = attrs.field(default=False, init=False)
-    _is_settled: bool = attrs.field(default=False, init=False)
+    _source: "Claims" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _place: Claimed = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _is_finishing: bool = attrs.field(default=False, init=False)
+    _is_finished: bool = attrs.field(default=False, init=False)
 
     @property
     def id(self) -> str:
         """What `put` returned for it."""
-        return id_of(self._claimed.path.rpartition("/")[2])
+        return id_of(self._place.name)
 
     @property
     def data(self) -> bytes:
         """What was put."""
-        return self._claimed.data
+        return self._place.data
 
     @property
     def attempt(self) -> int:
         """How often it was claimed, this time included: 1 the first time."""
-        return self._claimed.attempt
+        return self._place.attempt
 
     @property
     def is_last_attempt(self) -> bool:
         """Whether the entry goes to the dead when this block fails."""
-        return self.attempt >= self._last_attempt
+        return self.attempt >= self._source.attempts
 
     @property
     def is_finished(self) -> bool:
         """Whether the entry has gone: then there is nothing left to lose."""
-        return self._is_settled
+        return self._is_finished
 
     def _guard(self) -> Guard:
         # The znode of the next claim will be called the same: the entry counts the claims.
-        entry = CheckRequest(self._claimed.entry, self.attempt)
+        entry = CheckRequest(self._place.entry, self.attempt)
         return attrs.evolve(super()._guard(), standing=Standing(OpCode.CHECK, entry))
 
     def lose(self, reason: str) -> None:
         """End it, unless it is finished. For the client's own use."""
-        if self._is_settled:
+        if self._is_finished:
             return
-        if self._is_settling:
+        if self._is_finishing:
             reason += "; the entry may have been finished just before, or not"
         super().lose(reason)
 
@@ -377,35 +374,36 @@ class Claim(Held):
         OutcomeUnknown when not even that could.
         """
         self._demand_block()
-        return Transaction(_Settling(self._calls.loop, self._calls.watches, claim=self), self._full)
+        calls = _Finishing(self._calls.loop, self._calls.watches, claim=self)
+        return Transaction(calls, self._source.full)
 
     async def settle(self, *writes: MultiOperation) -> tuple[MultiResult, ...]:
         """Let the entry go together with some writes. For the client's own use.
 
         Raise LockLost when the claim is lost, MultiFailed when one of the writes failed.
         """
-        if self._is_settled:
+        if self._is_finished:
             raise RuntimeError(f"the entry {self.id} is finished already")
-        self._is_settling = True
+        self._is_finishing = True
         self._watching.cancel()  # from now on the znode goes by our own hand
         try:
             results = await (self._end_with(writes) if writes else self._end())
         except BaseException as error:
-            self._is_settling = not isinstance(error, MultiFailed)
+            self._is_finishing = not isinstance(error, MultiFailed)
             self._watching = trio.CancelScope()
-            self._nursery.start_soon(watch_own_znode, self, self._watching)
+            self._source.nursery.start_soon(self._watch_znodes, self._watching)
             raise
-        self._is_settled = True
+        self._is_finished = True
         self.session.holds.discard(self)
-        self._claimed.leftover.done.set()
+        self._place.leftover.done.set()
         return results
 
     async def _end(self) -> tuple[MultiResult, ...]:
         """Let the entry go. After a lost reply it is enough that it has gone with the claim."""
-        claimed, session = self._claimed, self._claimed.session
+        claimed, session = self._place, self.session
         while True:
             try:
-                await multi.commit(self._calls, *claimed.settlement, session=session)
+                await multi.commit(self._calls, *claimed.deletes, session=session)
             except ReplyLost:
                 await self._calls.sync(session)
                 if await self._calls.exists(claimed.path, session=session) is not None:
@@ -418,8 +416,8 @@ class Claim(Held):
 
     async def _end_with(self, writes: tuple[MultiOperation, ...]) -> tuple[MultiResult, ...]:
         """Let the entry go with some writes. Another may have let it go: a mark tells who did."""
-        finish = once.Operation(self._calls, self._marks, "finish")
-        own = self._claimed.settlement
+        finish = once.Operation(self._calls, self._source.places.marks, "finish")
+        own = self._place.deletes
         while True:
             try:
                 done = await finish.attempt(*own, *writes)
@@ -427,7 +425,7 @@ class Claim(Held):
                 continue
             except MultiFailed as failed:
                 if failed.place < 0 and isinstance(failed.error, NoNode):
-                    await self._calls.ensure(self._marks)
+                    await self._calls.ensure(self._source.places.marks)
                     continue
                 if failed.place < 0:
                     raise failed.error from None
@@ -438,17 +436,16 @@ class Claim(Held):
 
     async def _fail(self) -> None:
         """Put the entry with the dead, if this was its last attempt; else it is given back."""
-        if self.is_last_attempt and not self._is_settled:
-            claimed = self._claimed
+        if self.is_last_attempt and not self._is_finished:
+            claimed = self._place
             await self._calls.ensure(claimed.bucket.dead)
-            name = claimed.path.rpartition("/")[2]
             with suppress(MultiFailed):
-                await self.settle(multi.create(f"{claimed.bucket.dead}/{name}", self.data))
-                _tell_of_death(self._calls, name, claimed.bucket, self.attempt)
+                await self.settle(multi.create(f"{claimed.bucket.dead}/{claimed.name}", self.data))
+                _tell_of_death(self._calls, claimed.name, claimed.bucket, self.attempt)
 
 
 @frozen
-class _Settling(Calls):
+class _Finishing(Calls):
     """The requests of a transaction with which an entry goes."""
 
     claim: Claim = attrs.field(kw_only=True)
@@ -481,27 +478,16 @@ TRIES_MAX = 8
 
 
 @frozen
-class Claims:
-    """What claims entries of one queue."""
+class Claims(Acquirer):
+    """Claims entries of one queue."""
 
-    calls: Calls
-    """The requests of the client."""
-    janitor: Janitor
-    """Takes znodes away."""
     places: QueuePaths
-    """Where the queue is."""
-    prove: Prove
-    """Which replies prove that a session lives."""
     attempts: int
     """How often an entry may be claimed."""
-    lines: Lines
-    """The lines of this client's tasks: one of them looks for work, the others wait for it."""
+    full: Paths
 
-    async def acquire(self, *, wait: bool = True) -> Claimed:
-        """Claim an entry, once there is one. Without `wait`, raise WouldBlock if there is none.
-
-        Cancelled at any point, it leaves nothing behind.
-        """
+    async def acquire(self, *, wait: bool) -> Claimed:
+        """Claim an entry. One task of a client looks for work; the others wait in line."""
         if not wait:
             return await self._acquire(wait=False)
         turn = await self.lines.take(f"{self.places.root} for work", alone=True, wait=True)
@@ -582,11 +568,11 @@ class Claims:
             return None
         path = f"{self.places.taken}/{name}"
         leftover = ClaimZnode(session, self.places.taken, uuid.uuid4().hex, path)
-        claimed = Claimed(session, leftover, path, bucket=bucket, data=znode.data,
-                          attempt=znode.stat.version + 1)  # fmt: skip
+        attempt = znode.stat.version + 1
+        claimed = Claimed(leftover, path, bucket=bucket, data=znode.data, attempt=attempt)
         try:
             if await self._take(claimed):
-                await prove(self.calls, session, self.prove)
+                await self._prove(session)
                 return claimed
         except SessionExpired:
             raise
@@ -623,8 +609,7 @@ class Claims:
         """Go on where somebody was faster; make what is missing; raise what is really wrong."""
         if failed.place == 0 and isinstance(failed.error, NoNode):
             await self.places.ensure(self.calls)
-        elif not isinstance(failed.error, NodeExists | NoNode | BadVersion):
-            raise failed.error from None
+        failed.raise_unless(NodeExists, NoNode, BadVersion)
 
     async def _bury(self, session: Session, bucket: Bucket, name: str, znode: Znode) -> None:
         """Put an entry with the dead whose last claim ended without a word."""
@@ -648,21 +633,11 @@ class Claims:
 
 
 @scope
-async def claim(
-    claims: Claims,
-    path: str,
-    full: Paths,
-    nursery: trio.Nursery,
-    *,
-    wait: bool = True,
-) -> AsyncIterator[Claim]:
+async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim]:
     """Claim an entry, hold it while the body runs, and let it go or give it back."""
     with waiting_for(f"an entry of the queue {path}", claims.calls.loop):
         claimed = await claims.acquire(wait=wait)
-    held = Claim(path, claimed.token, claims.prove, claimed, claims.calls, claimed=claimed,
-                 last_attempt=claims.attempts, full=full, marks=claims.places.marks,
-                 nursery=nursery)  # fmt: skip
-    async with holding(held, nursery, claims.janitor):
+    async with Claim(path, claimed.token, source=claims, place=claimed).block() as held:
         try:
             try:
                 yield held
@@ -674,7 +649,7 @@ async def claim(
             with suppress(LockLost, ZooKeeperError, ClientClosed):
                 await held._fail()  # noqa: SLF001  (else whoever claims it next does it)
             raise
-        if not held._is_settled:  # noqa: SLF001
+        if not held.is_finished:
             await held.settle()
 
 
@@ -702,8 +677,6 @@ class WorkQueue:
     """The queue."""
     _entries: Entries
     _claims: Claims
-    _full: Paths
-    _nursery: trio.Nursery
 
     async def put(self, data: bytes, *, guard: Guard | None = None) -> str:
         """Put an entry, once; return its id, 32 hexadecimal digits.
@@ -729,7 +702,7 @@ class WorkQueue:
         raised. After so many attempts as the queue allows it is put with the dead. Raises
         ValueError where kazoo has entries of its own.
         """
-        return patiently(wait, partial(claim, self._claims, self.path, self._full, self._nursery))
+        return patiently(wait, partial(claim, self._claims, self.path))
 
     async def size(self) -> int:
         """Return the number of entries, claimed or not; dead ones are not counted.

@@ -1,0 +1,270 @@
+"""The life of a hold: of a lock, permit, leadership, round, claim or lease.
+
+An `Acquirer` takes a `Place` at the servers. `BaseHold.block` runs the body in that place and then
+releases it. The kinds of hold differ in their deadline and their guard.
+
+1. The body runs in a cancel scope. The client cancels it when the session ends, when the deadline
+   passes without a new proof, or when somebody deletes the znode. The block then raises LockLost.
+2. The client deletes the znode only after the body and all its child tasks have ended. The next
+   holder therefore never runs beside them.
+3. A hold reports that it has ended from the moment its release begins. A task that outlives the
+   block therefore cannot act beside the next holder.
+
+Cancellation is not enough, because a suspended process does not notice it. A write under a lock
+should carry `held.token` for its receiver to check (`Fence`). A write to the same ensemble should
+go through `held.client` or `held.transaction()`.
+"""
+
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager
+from typing import Self
+
+import attrs
+import trio
+
+from coord.client.calls import Calls
+from coord.client.errors import (
+    BLOCK_ENDED,
+    CLOSED,
+    ClientClosed,
+    LockLost,
+    NothingToGuard,
+    SessionChanged,
+)
+from coord.client.recipes.leftovers import Janitor, Leftover
+from coord.client.recipes.lines import Lines, Turn
+from coord.client.scopes import scope
+from coord.client.session import Prove, Session
+from coord.client.standstill import watch_end
+from coord.client.transactions import Guard
+from coord.frozen import define, frozen
+
+
+@define(eq=False)
+class Place:
+    """The znode by which a client waits for something, or holds it."""
+
+    leftover: Leftover
+    """Deletes the znode."""
+    path: str = ""
+    token: int = 0
+    """The zxid at which the place was taken: greater than that of every earlier place."""
+    turn: Turn | None = None
+    """The turn among this client's tasks, if they stand in line for it."""
+
+    @property
+    def session(self) -> Session:
+        """The session that took the place."""
+        return self.leftover.session
+
+    @property
+    def name(self) -> str:
+        """The znode's name."""
+        return self.path.rpartition("/")[2]
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The znode, and the aliases by which other libraries see it."""
+        return self.path, *self.leftover.aliases
+
+
+@frozen
+class Acquirer:
+    """Takes places of one kind for a client, and releases them."""
+
+    calls: Calls
+    janitor: Janitor
+    lines: Lines
+    nursery: trio.Nursery
+    """The client's nursery, for the tasks that watch over a hold."""
+    prove: Prove
+    """Which replies prove that the session lives."""
+
+    async def acquire(self, *, wait: bool) -> Place:
+        """Wait until a place can be held; without `wait`, raise WouldBlock instead.
+
+        A cancellation at any point leaves nothing behind.
+        """
+        raise NotImplementedError
+
+    async def release(self, place: Place) -> bool:
+        """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
+        try:
+            return await self.janitor.remove(place.leftover)
+        finally:
+            if place.turn is not None:
+                place.turn.leave()
+                place.turn = None
+
+    async def _in_turn(self, turn: Turn, taking: Awaitable[Place]) -> Place:
+        """Pass a task's turn on to the place that it takes; leave the line if that fails."""
+        try:
+            place = await taking
+        except BaseException:
+            turn.leave()
+            raise
+        place.turn = turn
+        return place
+
+    @asynccontextmanager
+    async def _attempt(self, place: Place) -> AsyncIterator[None]:
+        """Take a place in the block, then prove its session. Delete the znode if either fails."""
+        try:
+            yield
+            await self._prove(place.session)
+        except BaseException:
+            await self.janitor.remove(place.leftover)
+            raise
+
+    async def _prove(self, session: Session) -> None:
+        """Make sure that a session has some time to live before a body relies on it.
+
+        The body must begin without another wait, or it could begin beside the next holder's.
+        """
+        loop, how = self.calls.loop, self.prove
+        if loop.settings.clock() - session.proofs.latest(how) > session.timeout / 6:
+            await loop.prove(session, how)
+        while session.proofs.deadline(how) <= loop.settings.clock():
+            await loop.prove(session, how)  # the process was suspended while the reply travelled
+        if session.ended is not None:
+            raise SessionChanged(session.ended)
+        if loop.is_ending:
+            raise ClientClosed(CLOSED)  # no task would be left to cancel the body
+        await trio.lowlevel.checkpoint_if_cancelled()
+
+
+@define(eq=False)
+class BaseHold:
+    """A hold of any kind, from the start of its block to its release."""
+
+    path: str
+    """The path that was asked for."""
+    token: int
+    """The fencing token: greater than that of every earlier holder."""
+    _source: Acquirer = attrs.field(kw_only=True, repr=False)
+    _place: Place = attrs.field(kw_only=True, repr=False)
+    _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
+    _body: trio.lowlevel.Task = attrs.field(
+        factory=trio.lowlevel.current_task, init=False, repr=False
+    )
+    _reason: str | None = attrs.field(default=None, init=False)
+
+    def guard(self) -> Guard:
+        """Return a guard: it makes a transaction fail with NoNode unless this is still held.
+
+            async with zk.transaction() as both:
+                both.add(held.guard())
+                both.set_data("/state", b"...")
+
+        Raises LockLost when the block has ended.
+        """
+        if self._is_released:
+            raise NothingToGuard(self.path, self.token, self._reason or BLOCK_ENDED)
+        return self._guard()
+
+    def check(self) -> None:
+        """Raise LockLost unless the hold is proved now. Call it before each side effect.
+
+            held.check()
+            await pay(invoice)
+
+        It sends no request: it compares the clock with the hold's deadline. The process can be
+        suspended right afterwards; only a token or a guard protects against that. After the block
+        it always raises.
+        """
+        if self.seconds_left() <= 0:
+            raise self._error(self.lost or self._overdue())
+
+    def seconds_left(self) -> float:
+        """Return how long the hold lasts without a new proof; 0 once it is lost or has ended."""
+        return 0.0 if self._is_released else self._seconds_proved()
+
+    @property
+    def lost(self) -> str | None:
+        """Why it is no longer held, which may be that its block has ended; None while it is held.
+
+        After a loss the block raises LockLost.
+        """
+        return self._reason or (BLOCK_ENDED if self._is_released else None)
+
+    def lose(self, reason: str) -> None:
+        """Cancel the body. For the client's own use."""
+        if self._reason is None:
+            self._reason = reason
+            self._scope.cancel()
+            watch_end(self.path, self._body, lambda: self._is_released)
+
+    async def given_back(self) -> None:
+        """Wait until the body has ended and the znode is gone. For the client's own use."""
+        await self._place.leftover.done.wait()
+
+    @scope
+    async def block(self) -> AsyncIterator[Self]:
+        """Run the body, release the place, and report any loss. For the client's own use."""
+        error: Exception | None = None
+        try:
+            self._start_watching()
+            try:
+                with self._scope:
+                    yield self
+            except Exception as raised:  # noqa: BLE001  (raised again after the release)
+                error = raised
+            if self._seconds_proved() <= 0:
+                self.lose(self._overdue())
+        finally:
+            self._place.leftover.is_unwanted = True  # rule 3
+            await self._stop_watching()
+            is_gone = await self._source.release(self._place)
+        self._released(was_missing=is_gone and self._place.leftover.was_missing)
+        if self._reason is not None:
+            lost = self._error(self._reason)
+            if error is not None:
+                lost.add_note(f"meanwhile the body raised {error!r}")
+            elif not self._scope.cancelled_caught:
+                lost.add_note("the body ran to its end all the same")
+            raise lost from error
+        if error is not None:
+            raise error
+
+    def _deadline(self) -> float:
+        """Return until when the hold is proved, by the client's clock."""
+        raise NotImplementedError
+
+    def _start_watching(self) -> None:
+        """Start the tasks that move the deadline, and that call `lose`."""
+        raise NotImplementedError
+
+    async def _stop_watching(self) -> None:
+        """End those tasks. Cannot be cancelled."""
+        raise NotImplementedError
+
+    def _released(self, *, was_missing: bool) -> None:
+        """Take note of a release. was_missing: the znode had gone before."""
+
+    def _guard(self) -> Guard:
+        return Guard(self._place.path, is_over=lambda: self._is_released)
+
+    def _overdue(self) -> str:
+        """Return the reason of a loss by the deadline."""
+        return self._calls.loop.too_old()
+
+    def _seconds_proved(self) -> float:
+        loop = self._calls.loop
+        if self._reason is not None or loop.is_forked:
+            return 0.0  # a fork would not hear of the end
+        return max(0.0, self._deadline() - loop.settings.clock())
+
+    @property
+    def _calls(self) -> Calls:
+        return self._source.calls
+
+    @property
+    def _is_released(self) -> bool:
+        return self._place.leftover.is_unwanted
+
+    def _demand_block(self) -> None:
+        if self._is_released:
+            raise self._error(self._reason or BLOCK_ENDED)
+
+    def _error(self, reason: str) -> LockLost:
+        return LockLost(self.path, self.token, reason)
