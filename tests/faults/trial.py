@@ -48,6 +48,11 @@ class TrialReporter:
         if report.failed:
             self._parent.send(("error", report.longreprtext.strip().splitlines()[-1]))
 
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        """Shorten a search: the module's own test file goes first."""
+        items.sort(key=lambda item: item.path.stem != f"test_{Path(self._module).stem}")
+
     def pytest_collection_finish(self) -> None:
         """Import the module now, or a test that imports it late would fail and count as a find."""
         name = re.sub("^client/", "coord/client/", self._module)
