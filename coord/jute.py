@@ -1,4 +1,4 @@
-"""How a record becomes bytes: Jute, the encoding of ZooKeeper, from the annotations of a class.
+"""Jute, ZooKeeper's encoding, derived from the annotations of a class.
 
 A record is a frozen attrs class whose annotations are the field types below, other records, or
 vectors of either:
@@ -8,12 +8,14 @@ vectors of either:
         path: Name
         version: Int
 
-The first use of a class compiles its codec: the fields, those of nested records included, become
-straight-line Python around precompiled structs, so that neighbouring numbers travel in one call.
-All numbers are big-endian; lengths and counts are signed 32-bit numbers, -1 means null.
+A class that no list of fields describes defines `to_jute()` and `from_jute(data, offset)` instead.
 
-What arrives is never trusted: a length or a count is compared with the bytes that are left before
-anything is allocated, and whatever the bytes are, the only failure is `DecodeError`.
+The first use of a class compiles its codec to straight-line Python, nested records included.
+Adjacent numbers are packed by one struct call. All numbers are big-endian. Lengths and counts are
+signed 32-bit numbers, and -1 means null.
+
+The decoder trusts no input. It compares each length and count with the remaining bytes before it
+allocates, and its only failure is `DecodeError`.
 
 Source: org/apache/jute/BinaryInputArchive.java, BinaryOutputArchive.java.
 """
@@ -24,7 +26,7 @@ import struct
 import types
 import typing
 from collections.abc import Callable
-from typing import Annotated, Any, ClassVar, Protocol, Self, TypeVar
+from typing import Annotated, Any, ClassVar, TypeVar
 
 from coord.frozen import frozen
 
@@ -34,11 +36,11 @@ class DecodeError(ValueError):
 
 
 class EncodeError(ValueError):
-    """A field holds what its type cannot carry, as a number beyond its range."""
+    """A field's value does not fit its type, such as a number out of range."""
 
 
 class Encoding(enum.Enum):
-    """How one field travels; the field types below name these in their annotations."""
+    """The encodings that the field types below name in their annotations."""
 
     BOOL = "?"
     INT = "i"
@@ -96,24 +98,13 @@ Items = Annotated[tuple[T, ...], Encoding.ITEMS]
 """As `Vector`, but a null that arrives is an error."""
 
 TrailingBool = Annotated[bool | None, Encoding.TRAILING_BOOL]
-"""One byte at the end of a frame which old peers leave out: None. Only as the last field."""
+"""A last byte that old peers leave out, which reads as None. Only as the last field."""
 
 TrailingLong = Annotated[int, Encoding.TRAILING_LONG]
-"""Eight bytes at the end which stand only for what is not 0. Only as the last field."""
+"""Eight bytes that are left out for 0. Only as the last field."""
 
 Rest = Annotated[bytes, Encoding.REST]
 """All bytes up to the end, possibly none. Only as the last field."""
-
-
-class SelfCoded(Protocol):
-    """A record whose shape no list of fields describes; it brings its own codec."""
-
-    def to_jute(self) -> bytes:
-        """Return the bytes of this record."""
-
-    @classmethod
-    def from_jute(cls, data: bytes, offset: int) -> tuple[Self, int]:
-        """Read the record at `offset`; return it and where it ends."""
 
 
 def encode(record: object) -> bytes:
@@ -174,13 +165,13 @@ def _item_annotation(annotation: object) -> object:
 
 
 def fields(cls: type) -> list[Field]:
-    """Return the fields of a record, in their order: for who reads them without this codec."""
+    """Return the fields of a record, in their order."""
     hints = typing.get_type_hints(cls, include_extras=True)
     return [_field(*each) for each in hints.items() if typing.get_origin(each[1]) is not ClassVar]
 
 
 def _is_record(cls: type) -> bool:
-    """As `attrs.has`, which would make attrs write the methods of the class: see `frozen`."""
+    """Like `attrs.has`, but without making attrs write the class's methods: see `frozen`."""
     return any("__attrs_attrs__" in vars(each) for each in cls.__mro__)
 
 
@@ -201,7 +192,7 @@ def _size_min(field: Field) -> int:
 
 
 class _Source:
-    """Straight-line source that grows: a run of numbers waits until it must be one call."""
+    """Source code under construction. Adjacent numbers are collected for one struct call."""
 
     def __init__(self) -> None:
         self.globals: dict[str, object] = {"_repair": _repair, "DecodeError": DecodeError}
@@ -258,7 +249,7 @@ class _DecoderSource(_Source):
         return f"{self.constant(field.kind)}({values})"
 
     def flush(self) -> None:
-        """Read the numbers that wait."""
+        """Emit the call that reads the collected numbers."""
         if self.run:
             run, targets = self.take_run()
             unpack = self.constant(run.unpack_from)
@@ -278,7 +269,7 @@ class _DecoderSource(_Source):
         return result
 
     def _sized(self, field: Field) -> str:
-        """Text, bytes or items: a length first, null below zero."""
+        """Emit code for text, bytes or items, which begin with a length."""
         length, result = self.number("i", self.name()), self.name()
         self.flush()
         self.add(
@@ -365,7 +356,7 @@ class _EncoderSource(_Source):
                 self.value(each, f"{record}.{each.name}")
 
     def flush(self) -> None:
-        """Make the numbers that wait a part."""
+        """Add the collected numbers as one part."""
         if self.run:
             run, values = self.take_run()
             self.parts.append(f"{self.constant(run.pack)}({', '.join(values)})")
@@ -407,7 +398,7 @@ class _EncoderSource(_Source):
 
 
 def _repair(raw: bytes) -> str:
-    """Read what Java writes for characters beyond 16 bits: each half of a pair as three bytes."""
+    """Decode Java's form of characters beyond 16 bits: three bytes for each surrogate."""
     return raw.decode("utf-8", "surrogatepass").encode("utf-16", "surrogatepass").decode("utf-16")
 
 

@@ -1,1 +1,1 @@
-"""What each request does: one row per request."""
+"""What each request does. `table` lists the requests, and `machine` runs them."""

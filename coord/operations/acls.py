@@ -33,7 +33,7 @@ _ADMIN: Final = int(Permission.ADMIN)
 
 
 def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Answer with ACL and Stat; the hashes of digests are for admins."""
+    """Answer with ACL and Stat. Only a caller with ADMIN sees the password hashes."""
     path: bytes = _GET_ACL.fields(frame, BODY_AT)[0]
     record = view.tree.node(path or ROOT)
     if record is None:
@@ -46,7 +46,7 @@ def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 
 def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Add identities to the caller. AuthFailed: the connection is closed behind the reply."""
+    """Add identities to the caller. After AuthFailed, the replica closes the connection."""
     request = decoded(AuthRequest, frame)
     caller.identities = authenticate(
         request.scheme,
@@ -60,10 +60,10 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
 
 
 def sasl(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Go one step further in a login; the last one adds an identity to the caller."""
+    """Run one step of a login. The last step adds an identity to the caller."""
     token = decoded(SaslRequest, frame).token or b""
     if view.begin_login is None:
-        # ZooKeeper answers with an empty token, at which kazoo asks again for ever.
+        # ZooKeeper answers with an empty token, which makes kazoo retry forever.
         raise AuthFailed("SASL is not set up here")
     if caller.login is None:
         caller.login = view.begin_login(token)

@@ -1,13 +1,13 @@
-"""The bytes of an operations entry: what the origins' writes look like in the log.
+"""The encoding of an entry that holds writes.
 
     entry      time_ms i64 | bundles
     bundle     replica u8 | start u32 | first u64 | count u32 | length u32 | operations
     operation  length u32 | session i64 | attachment u32 | identities_length u16
                | identities (vector<Id>) | opcode i32 | body
 
-A bundle holds the writes first, first + 1, ... of one origin (replica, start). Opcode and body
-are the request's bytes as they came from the client, whatever may follow the body included.
-`length` counts what follows itself.
+A bundle holds the writes first, first + 1, ... of one origin (replica, start). Op code and body are
+the bytes that the client sent, including any trailing bytes. Each `length` counts the bytes behind
+it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -27,27 +27,26 @@ _HEAD: Final = Struct(">qIH")
 _OPCODE: Final = Struct(">i")
 
 OVERTAKEN: Final = 0xFFFFFFFF
-"""An attachment that no connection has: what is written under it is refused."""
+"""An attachment that no connection has, so a write under it is refused."""
 
 Operation = tuple[int, int, bytes, int, int, int]
-"""session, attachment, identities, opcode, where the body begins in the entry, where it ends."""
+"""session, attachment, identities, opcode, and the start and end of the body in the entry."""
 
 
 class Bundle(NamedTuple):
-    """Some consecutive writes of one origin, inside an entry."""
+    """Consecutive writes of one origin, inside an entry."""
 
     replica: int
-    """The replica that took them from its clients."""
+    """The origin."""
     start: int
-    """Which of that replica's process starts it was."""
+    """The number of the origin's process start."""
     first: int
-    """Number of the first; they count from 1 at each start."""
+    """The number of the first write. Each start counts from 1."""
     size: int
-    """How many there are."""
+    """The number of writes."""
     at: int
     """Where the operations begin in the entry."""
     end: int
-    """Where they end."""
 
 
 def operation_head(session: int, attachment: int, identities: tuple[Id, ...]) -> bytes:
@@ -66,7 +65,7 @@ def encode_operation(head: bytes, request: bytes) -> bytes:
 
 
 def overtaken(operation: bytes) -> bytes:
-    """Return an operation as of a connection that can do no more."""
+    """Return the operation with the attachment OVERTAKEN."""
     return operation[:12] + OVERTAKEN.to_bytes(4, "big") + operation[16:]
 
 
@@ -128,7 +127,7 @@ def count_in(bundle: bytes) -> int:
 
 
 def is_bundle(data: bytes, replica: int) -> bool:
-    """Tell whether bytes from a replica have the outline of a bundle of its own."""
+    """Tell whether the bytes have a valid bundle header that names this replica."""
     if len(data) < _BUNDLE_BYTES:
         return False
     origin, _start, _first, count, length = _BUNDLE.unpack_from(data)

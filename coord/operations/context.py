@@ -1,4 +1,6 @@
-"""What operations are given, and whom they tell what they did."""
+"""The arguments of operations, and the interfaces through which they report to the replica."""
+
+# ruff: noqa: D102  (the base class describes the methods)
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
@@ -23,72 +25,72 @@ from coord.wire.requests import EntriesReply
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Audience(ABC):
-    """Who hears what an entry does, while it is applied.
+    """Receives the effects of an entry while it is applied.
 
-    For each operation: first every `changed`, then `ended`, `swept` or `session_attached`, then
-    `settled`.
+    The order for each operation is: every `changed`, then `ended`, `swept` or `session_attached`,
+    then `settled`.
     """
 
     @abstractmethod
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
-        """Tell of one trigger of watches: an `EventType`, and the ACL that says who may know."""
+        """A znode changed. `event` is an `EventType`; the ACL decides who may see the event."""
 
     @abstractmethod
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
-        """Tell of more znodes or bytes at a path than its limit; refused: there would be."""
+        """A write exceeds a quota's limit of "znodes" or "bytes"."""
 
     @abstractmethod
     def ended(self, session_id: int) -> None:
-        """Tell that a session is closed or expired."""
+        """A session is closed or expired."""
 
     @abstractmethod
     def swept(self, session_id: int) -> None:
-        """Tell that the last ephemeral node is gone of a session whose end had left some."""
+        """The last ephemeral znode is gone of a session that ended in slices."""
 
     @abstractmethod
     def session_attached(self, session_id: int, attachment: int) -> None:
-        """Tell that a session began, or has a newer attachment: older connections are cut."""
+        """A session began or was resumed. Its older connections must close."""
 
     @abstractmethod
     def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:
-        """Tell the outcome of write `n` of an origin: 0 and the reply's body, or an error."""
+        """Write `n` of an origin is applied: `error` is its code, or 0 with the reply's body."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Login(ABC):
-    """A client that proves by SASL who it is, step by step."""
+    """One SASL login in progress."""
 
     @abstractmethod
     def step(self, token: bytes) -> tuple[bytes | None, str | None]:
-        """Return what to answer, and the user's name once it is proved; raises AuthFailed."""
+        """Return the answer, and the user's name once it is proven; raises AuthFailed."""
         raise NotImplementedError
 
 
 @define(eq=False)
 class Caller:
-    """The connection that asks something; its owner changes the fields as the client does."""
+    """The connection that sends a read."""
 
     session_id: int
-    """Its session."""
     identities: tuple[Id, ...]
-    """Who the client is: the address, and what auth added."""
+    """The client's address, and the identities that it has proven."""
     watcher: Hashable
-    """What its watches are registered under."""
+    """The key of its watches."""
     deliver: Callable[[int, bytes, int], None]
-    """Queues an event for the client: event type, path, zxid (-1 when it is made up for)."""
+    """Queues an event for the client: event type, path, zxid (-1 for a missed event)."""
     login: Login | None = None
-    """What it has begun to prove."""
+    """The SASL login in progress."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Backups(ABC):
-    """Who takes backups of a replica's tree."""
+    """Serves backups of a replica's tree and log."""
 
     @abstractmethod
     def piece(self, caller: Caller, number: int, *, is_super: bool) -> bytes | None:
-        """Return the next piece for a client; None: not ready yet. Raises ZooKeeperError.
+        """Return the next piece, or None if it is not ready; raises ZooKeeperError.
 
-        One who is not the super user gets no further than to what is not for it.
+        Unless the caller is the super user, the backup fails at the first znode that it may not
+        read.
         """
         raise NotImplementedError
 
@@ -103,87 +105,78 @@ class ReadView:
     """What a read sees: one replica between two operations."""
 
     store: Store
-    """The nodes."""
     tree: DataTree
-    """Their counts."""
     sessions: SessionTable
-    """The sessions."""
     watches: WatchTable
-    """The watches of this replica."""
     settings: Settings
-    """The replicated settings."""
     backups: Backups | None = None
-    """Who takes backups; None: nobody here."""
+    """None if this replica serves no backups."""
     local_super: str | None = None
-    """The super user by this replica's own file: is one here while the ensemble has none."""
+    """The super user of this replica's file. It counts only while the ensemble has none."""
     begin_login: Callable[[bytes], Login] | None = None
-    """Begins one by SASL, by its first token; None: nobody can here."""
+    """Starts a SASL login from its first token. None if SASL is not set up."""
     super_users: frozenset[Id] = frozenset()
-    """Who else is a super user at this replica, by certificate or login."""
+    """Further super users of this replica."""
 
     def known(self, *shown: Id) -> tuple[Id, ...]:
-        """Return who a client has proved to be; with a super user that is `SUPER`, too."""
+        """Return the proven identities, with `SUPER` if one of them is a super user."""
         return (SUPER, *shown) if self.super_users.intersection(shown) else shown
 
 
 class Silence(Audience):
-    """An audience that hears nothing: until the first entry comes, and for who only counts."""
+    """An audience that ignores everything."""
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
-        """Ignore it."""
+        pass
 
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
-        """Ignore it."""
+        pass
 
     def ended(self, session_id: int) -> None:
-        """Ignore it."""
+        pass
 
     def swept(self, session_id: int) -> None:
-        """Ignore it."""
+        pass
 
     def session_attached(self, session_id: int, attachment: int) -> None:
-        """Ignore it."""
+        pass
 
     def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:
-        """Ignore it."""
+        pass
 
 
 SILENCE: Final[Audience] = Silence()
 
 
 Change = tuple[int, bytes, int, bytes]
-"""What `Audience.changed` is told."""
+"""The arguments of `Audience.changed`."""
 
 
 class Context:
-    """What a write sees and changes; one object serves all, field by field."""
+    """What a write sees and changes. The machine reuses one object for all writes."""
 
     def __init__(
         self, tree: DataTree, sessions: SessionTable, settings: Settings, budget: Budget
     ) -> None:
         self.tree = tree
-        """The nodes; its zxid and time are those of this operation."""
+        """Its zxid and time are those of the current operation."""
         self.sessions = sessions
-        """The sessions."""
         self.settings = settings
-        """The replicated settings."""
         self.budget = budget
-        """What an entry may do beside what it names."""
         self.deleted = self.counted = 0
-        """How much of that this entry has used: for sessions that end, for quotas that begin."""
+        """The budget that this entry has used: for sessions that end, and for new quotas."""
         self.has_uncounted = True
         """False: the table UNCOUNTED is known to be empty."""
         self.audience: Audience = SILENCE
-        """Who is told what happened."""
         self.held: list[Change] | None = None
-        """In a multi: the changes that nobody is told before all is done."""
+        """During a multi: the changes to report once all its parts have succeeded."""
         self.session_id = 0
-        """Who writes; 0 for internal operations."""
+        """0 for internal operations."""
         self.identities = b""
-        """The identities of its connection, as they travel."""
+        """The writer's identities, encoded."""
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
-        """Tell the audience of a change, as soon as it stands."""
+        """Report a change to the audience, or hold it back during a multi."""
         held = self.held
         if held is None:
             self.audience.changed(event, path, zxid, acl)
@@ -197,11 +190,10 @@ class Context:
 
 
 Apply = Callable[[Context, int, Fields], bytes]
-"""What a write does: context, permission needed, the request's fields -> the reply's body."""
+"""A write: (context, permission needed, the request's fields) -> the reply's body."""
 
 Answer = Callable[[ReadView, Caller, int, bytes], bytes | Slices]
-"""What a read does: view, who asks, permission needed, frame -> the reply's body, or what builds it
-step by step."""
+"""A read: (view, caller, permission needed, frame) -> the reply's body, or its generator."""
 
 
 def require(needs: int, acl: bytes, caller: Caller) -> None:

@@ -1,4 +1,4 @@
-"""What concerns the ensemble: sync, ping, reconfig, backups, and the text of /zookeeper/config."""
+"""Requests about the ensemble (sync, ping, reconfig, backups), and /zookeeper/config's text."""
 
 from typing import Final
 
@@ -25,28 +25,28 @@ from coord.wire.requests import (
 _SYNC: Final = RequestLayout(SyncRequest)
 
 WILDCARDS: Final = frozenset({"0.0.0.0", "[::]", "*", ""})
-"""Hosts at which one listens, and which nobody can dial."""
+"""Hosts that a server can listen on but a client cannot dial."""
 
 
 def sync(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Answer with the path, whatever it is; the barrier was the replica's to pass before."""
+    """Echo the path. The replica has passed the read barrier before this call."""
     path: bytes = _SYNC.fields(frame, BODY_AT)[0]
     return path
 
 
 def ping(_view: ReadView, _caller: Caller, _needs: int, _frame: bytes) -> bytes:
-    """Answer with the header only; whether to answer at all is the replica's to decide."""
+    """Answer with no body. The replica decides whether a ping is answered at all."""
     return b""
 
 
 def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Return the request for the leader; the world may not write what it changes.
+    """Check the caller's permission, and return the request for the leader.
 
-    As with ZooKeeper, who may not is told first what else is wrong.
+    As in ZooKeeper, a wrong version or bad arguments are reported before NoAuth.
     """
     request = decoded(ReconfigRequest, frame)
     try:
-        _require_right(view, caller, needs)
+        _require_permission(view, caller, needs)
     except NoAuth:
         record = view.store.get(CONFIG_PATH)
         assert record is not None, "the tree was founded"
@@ -59,13 +59,13 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 
 def alter(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Return the request for the leader; who only asks what would be needs no right to it."""
+    """Return the request for the leader. A dry run needs no permission."""
     if not decoded(AlterRequest, frame).is_trial:
-        _require_right(view, caller, needs)
+        _require_permission(view, caller, needs)
     return frame[BODY_AT:]
 
 
-def _require_right(view: ReadView, caller: Caller, needs: int) -> None:
+def _require_permission(view: ReadView, caller: Caller, needs: int) -> None:
     record = view.store.get(CONFIG_PATH)
     assert record is not None, "the tree was founded"
     require(needs, acl_of(record), caller)
@@ -74,8 +74,8 @@ def _require_right(view: ReadView, caller: Caller, needs: int) -> None:
 def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Answer with the next piece of a backup.
 
-    Where the ensemble has a super user, it is for that one alone. Where it has none, it is for
-    whoever is shown every znode and every ACL in full anyway.
+    If the ensemble has a super user, only that user may ask. Otherwise, any client may that can
+    read every znode and every ACL in full.
     """
     request = decoded(BackupRequest, frame)
     if view.backups is None:
@@ -88,8 +88,8 @@ def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
 
 
 def entries(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Answer with entries of the log, for the super user alone: they tell what everybody writes."""
-    request = decoded(EntriesRequest, frame + bytes(8))  # an older follower tells no rehearsal
+    """Answer with entries of the log. They show all writes, so only the super user may ask."""
+    request = decoded(EntriesRequest, frame + bytes(8))  # older askers omit rehearsed_s
     if view.backups is None:
         raise Unimplemented
     if SUPER not in caller.identities:
@@ -105,9 +105,9 @@ def is_shown(acl: bytes, identities: tuple[Id, ...]) -> bool:
 
 
 def configuration_text(configuration: Configuration, version: int, settings: Settings) -> bytes:
-    """Return the contents of /zookeeper/config: where clients find the servers.
+    """Return the contents of /zookeeper/config.
 
-    ZooKeeper's own classes read it, at each connection of Curator and all that is built on it: see
+    Curator parses it with ZooKeeper's classes at each connection: see
     `QuorumServer.initializeWithAddressString` in server/quorum/QuorumPeer.java.
     """
     line_of = server_line if settings.format_level >= SEVENTH_RULES else _server_with_one_port
@@ -120,10 +120,11 @@ def configuration_text(configuration: Configuration, version: int, settings: Set
 
 
 def server_line(member: EnsembleMember, election_port: int) -> str:
-    """One server: host:port:election port:role;host:client port.
+    """Return "host:port:election port:role;host:client port".
 
-    The two ports of a server must differ, or the parser throws; here one serves both purposes. Who
-    reads a wildcard as the host for clients would dial itself. It may be unknown where they dial.
+    coord needs one port for peers, but ZooKeeper's parser throws unless the two ports differ. A
+    wildcard for clients is replaced by the peer host, or a client would dial itself. An unknown
+    client address is left out.
     """
     host, _, port = member.peer_address.rpartition(":")
     if election_port in (0, int(port)):
@@ -137,7 +138,7 @@ def server_line(member: EnsembleMember, election_port: int) -> str:
 
 
 def is_for_listening(address: str) -> bool:
-    """Tell whether an address that is known means every one of a host: nobody can dial it."""
+    """Tell whether an address has a wildcard as its host."""
     return bool(address) and address.rpartition(":")[0] in WILDCARDS
 
 

@@ -1,11 +1,11 @@
-"""Reading requests where they lie: fields are cut out of a body's bytes, and nothing is decoded.
+"""Cuts the fields out of a request's bytes, without building its record.
 
-Which fields a request has says its record in `coord.wire.requests`, and only there. Their encodings
-become numbers here, which compiled code walks. It cuts up a setData in a quarter of the time that
-Python takes which is generated for that record, as in `coord.jute`, for mypyc never sees such code.
+The records in `coord.wire.requests` define the fields. This module turns their encodings into a
+list of numbers, which compiled code walks. For a setData that is 4 times faster than `coord.jute`,
+whose generated code mypyc never sees.
 
-What is too short, or of an impossible length, raises MarshallingError; what follows is ignored, as
-ZooKeeper allows. What passes here, apply can read.
+A short body or an impossible length raises MarshallingError. Trailing bytes are ignored, as in
+ZooKeeper. `apply` can read every request that passes here.
 """
 
 from collections.abc import Mapping
@@ -24,14 +24,14 @@ BODY_AT: Final = 8
 """Where the body begins in the frame of a request, behind xid and op code."""
 
 Fields = list[Any]
-"""The fields of a request: numbers, and bytes.
+"""The fields of a request, as numbers and bytes.
 
-What cannot be null comes without its length, all else as it travels: length or count first.
+A field that cannot be null comes without its length. Nullable fields and ACLs keep theirs.
 """
 
 Record = TypeVar("Record")
 
-# How a field travels: above 0 it is so many bytes of a number, below it begins with a length.
+# The forms of fields. Positive: a number of that many bytes. Negative: a length comes first.
 _BOOL: Final = 1
 _INT: Final = 4
 _LONG: Final = 8
@@ -48,7 +48,7 @@ _FORMS: Final = {
     Encoding.BUFFER: _NULLABLE,
 }
 _LAST_ACL: Final = [OPEN_ACL]
-"""The newest that was decoded: most often the next one is the same, and 500 entries take 1 ms."""
+"""The last ACL that was decoded. The next is mostly the same, and 500 entries take 1 ms."""
 _MULTI_HEADER_BYTES: Final = 9
 """A MultiHeader: op code, whether it is the end, error."""
 
@@ -57,7 +57,7 @@ class RequestLayout:
     """Where the fields of one kind of request lie in its body."""
 
     def __init__(self, record: type) -> None:
-        """`record`: its class; each field is a number, text, bytes or an ACL."""
+        """Each field of `record` must be a number, text, bytes or an ACL."""
         self._forms: list[int] = [
             _ACL if field.item is not None and field.item.kind is Acl else _FORMS[field.kind]
             for field in jute.fields(record)
@@ -89,7 +89,7 @@ class RequestLayout:
 
 
 class PairLayout(RequestLayout):
-    """Of a request that has a path and a number, and nothing else: so have the hottest reads."""
+    """A faster layout for a path followed by one number, as in the most frequent reads."""
 
     def __init__(self, record: type) -> None:
         super().__init__(record)
@@ -110,10 +110,10 @@ class PairLayout(RequestLayout):
 
 
 class MultiLayout(RequestLayout):
-    """Where the parts of a multi lie, a header before each, and one more at the end."""
+    """The layout of a multi: a header before each part, and one more at the end."""
 
     def __init__(self, parts: Mapping[int, RequestLayout]) -> None:
-        """`parts`: what it may consist of, by op code."""
+        """`parts`: the layouts of the allowed operations, by op code."""
         self._parts = dict(parts)
 
     def end(self, data: bytes, at: int) -> int:
@@ -138,7 +138,7 @@ class MultiLayout(RequestLayout):
             at = part.end(data, at)
 
     def _part(self, data: bytes, at: int) -> RequestLayout | None:
-        """Read a header; return what follows it, or None at the end."""
+        """Read a header, and return the layout of its part; None at the end."""
         if at + _MULTI_HEADER_BYTES > len(data):
             raise MarshallingError("too short for a multi")
         if data[at + _INT]:
@@ -177,7 +177,7 @@ def _end_of_acl(data: bytes, at: int) -> int:
 
 
 def decoded(record: type[Record], frame: bytes) -> Record:
-    """Read the whole body of a request that is too rare, or too rich, for a layout."""
+    """Decode a request that is too rare or too complex for a layout."""
     try:
         return jute.decode(record, frame, BODY_AT)[0]
     except jute.DecodeError as error:

@@ -1,17 +1,17 @@
-"""The state machine: what an entry does, and what a read answers. The only doors to the state.
+"""The state machine: it applies entries and answers reads. All access to the state goes here.
 
 Rules
 
-1. `apply` reads the entry and the replicated state and nothing else, so all replicas that applied
-   the same entries hold the same bytes (`digest`).
-2. `apply` is total for whatever `check` lets through: what is wrong with a write is its result. Any
-   other exception means that this replica can no longer be trusted, and must end it.
-3. A write is accepted when it is the next of its origin (replica, start, n): n follows the last
-   one, or a newer start begins with 1. All else is skipped: no zxid, no reply. So an origin may
-   send again what may be lost, and nothing is done twice, or after a gap.
-4. Each accepted write takes the next zxid, also when it fails.
-5. A write counts only under its session's current attachment. A session that one replica knows
-   alone has none: it writes under attachment 0, and owns nothing.
+1. `apply` reads only the entry and the replicated state. Replicas that applied the same entries
+   therefore hold the same bytes (`digest`).
+2. `apply` handles every write that passes `check`; a ZooKeeperError is that write's result. Any
+   other exception must end the replica, whose state can no longer be trusted.
+3. Each origin (replica, start) numbers its writes from 1. The machine accepts only the next number,
+   or 1 from a newer start. It skips other writes, without a zxid or a reply. An origin may thus
+   resend freely: no write is applied twice or after a gap.
+4. Each accepted write takes the next zxid, even if it fails.
+5. A write must name its session's current attachment. A local session writes under attachment 0 and
+   cannot own ephemeral znodes.
 """
 
 from collections.abc import Callable, Generator, Iterator, KeysView
@@ -24,7 +24,7 @@ from coord.operations import batch, quotas
 from coord.operations.context import Audience, Backups, Caller, Context, Login, ReadView
 from coord.operations.ensemble import configuration_text
 from coord.operations.layout import BODY_AT, PairLayout
-from coord.operations.nodes import UNSETTLED
+from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
@@ -45,9 +45,9 @@ _ORIGIN: Final = Struct(">IQ")
 _PLACE: Final = int(OpCode.PLACE)
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _TARGET: Final = PairLayout(DeleteRequest)
-"""A setACL begins so, too: with a path and a number."""
-# The tables again: compiled code finds what is final in its own module without a search.
-_UNSETTLED: Final = UNSETTLED
+"""Also fits the beginning of a setACL: a path and a number."""
+# Aliases: compiled code finds a Final of its own module without a lookup.
+_DEFERRABLE: Final = DEFERRABLE
 _ANSWERS: Final = ANSWERS
 _APPLIES: Final = APPLIES
 _LAYOUTS: Final = LAYOUTS
@@ -57,7 +57,7 @@ _NEED_NO_SESSION: Final = NEED_NO_SESSION
 class StateMachine:
     """The replicated state of one replica, and the watches of its own clients.
 
-    A store that comes from a snapshot gets a new machine; the old one goes with its watches.
+    After installing a snapshot, the replica makes a new machine, without the old watches.
     """
 
     def __init__(
@@ -80,29 +80,29 @@ class StateMachine:
         self._view.backups = backups
 
     def know_super(self, digest: str | None, others: frozenset[Id] = frozenset()) -> None:
-        """Take this one for the super user here, as long as the ensemble has none; and others."""
+        """Set this replica's super users. `digest` counts only while the ensemble has none."""
         self._view.local_super = digest
         self._view.super_users = others
 
     def known(self, shown: tuple[Id, ...]) -> tuple[Id, ...]:
-        """Return the identities of who has shown these by a certificate."""
+        """Return the identities of a client whose certificate shows these."""
         return self._view.known(*shown)
 
     def admit_logins(self, begin: Callable[[bytes], Login] | None) -> None:
-        """Let clients log in by SASL from now on; None: nobody can."""
+        """Enable SASL logins, or disable them with None."""
         self._view.begin_login = begin
 
     # Entries of the log.
 
     def configure(self, payload: bytes, time_ms: int, audience: Audience | None = None) -> None:
-        """Apply a configuration entry; the first one founds the tree.
+        """Apply a configuration entry. The first one founds the tree.
 
-        A later one takes a zxid: the znode that shows the configuration changes.
+        A later one takes a zxid, because it changes /zookeeper/config.
         """
         tree = self._tree
         configuration = Configuration.decode(payload)
         if configuration.ends_change:
-            return  # it says nothing new
+            return  # it repeats the configuration before it
         settings = jute.decode_all(Settings, configuration.settings)
         tree.time_ms = max(tree.time_ms, time_ms)
         if not tree.node_count:
@@ -123,9 +123,9 @@ class StateMachine:
             audience.changed(changed, genesis.CONFIG_PATH, tree.zxid, READ_ACL)
 
     def apply(self, payload: bytes, audience: Audience, *, goes_on: bool = False) -> None:
-        """Apply an operations entry, telling the audience what each operation did.
+        """Apply an entry of writes, and report each one's effects to the audience.
 
-        `goes_on`: it is a later piece of an entry that was cut up, and shares its budget.
+        `goes_on`: the payload is a later piece of a split entry, and shares that entry's budget.
         """
         tree, context = self._tree, self._context
         if not goes_on:
@@ -145,7 +145,7 @@ class StateMachine:
         self._tree.zxid = zxid
 
     def _first_accepted(self, bundle: batch.Bundle) -> int | None:
-        """Return the first write of a bundle that is not to be skipped, if there is one."""
+        """Return the number of the bundle's first accepted write, or None (rule 3)."""
         start, last = self._origins.get(bundle.replica, (0, 0))
         if bundle.start < start:
             return None
@@ -157,7 +157,7 @@ class StateMachine:
         attachments, audience = self._sessions.attachments, context.audience
         replica, start, n = bundle.replica, bundle.start, bundle.first
         end = bundle.at
-        known, may_wait = -1, False  # the last op code: most often they are all of a kind
+        known, is_deferrable = -1, False  # caches the lookup: op codes mostly repeat
         while end < bundle.end:
             session, attachment, identities, opcode, at, end = batch.operation_at(payload, end)
             if n < first:
@@ -168,9 +168,9 @@ class StateMachine:
             context.identities = identities
             if opcode != known:
                 apply, needs, layout = _APPLIES[opcode]
-                known, may_wait = opcode, opcode in _UNSETTLED
-            if not may_wait and (tree.unsettled or tree.usage):
-                tree.settle()
+                known, is_deferrable = opcode, opcode in _DEFERRABLE
+            if not is_deferrable and (tree.deferred or tree.usage):
+                tree.write_deferred()
             try:
                 if attachments.get(session) != attachment and opcode not in _NEED_NO_SESSION:
                     self._demand_local(session, attachment, opcode)
@@ -183,7 +183,7 @@ class StateMachine:
         tree.put_row(Table.ORIGINS, bytes([replica]), _ORIGIN.pack(start, n - 1))
 
     def _demand_local(self, session: int, attachment: int, opcode: int) -> None:
-        """Raise why a session may not write, unless one replica knows it alone (rule 5)."""
+        """Raise SessionMoved or SessionExpired, unless the writer is a local session (rule 5)."""
         if session in self._sessions.attachments:
             raise SessionMoved
         knows_local = self.settings.format_level >= SEVENTH_RULES
@@ -193,31 +193,31 @@ class StateMachine:
     # Requests of clients.
 
     def check(self, opcode: int, frame: bytes) -> None:
-        """Raise what makes a write impossible to propose: what passes can be applied."""
+        """Raise the error of a write that must not be proposed (rule 2)."""
         layout = _LAYOUTS.get(opcode)
         if layout is None or (opcode == _PLACE and self.settings.format_level < SEVENTH_RULES):
             raise Unimplemented
         layout.end(frame, BODY_AT)
 
     def answer(self, caller: Caller, opcode: int, frame: bytes) -> bytes | Slices:
-        """Return the body of the reply to a read, or what builds it; or raise its error."""
+        """Return the body of the reply to a read, or its generator; or raise its error."""
         try:
             answer, needs = _ANSWERS[opcode]
         except KeyError:
             raise Unimplemented from None
-        self._tree.settle()  # an operation of the entry that is being applied may let this pass
+        self._tree.write_deferred()  # the audience may read in the middle of an entry
         return answer(self._view, caller, needs, frame)
 
     def foresee(self, frame: bytes, written: int) -> int:
-        """Return about how long the answer to a read would be.
+        """Estimate the size of the reply to a read.
 
-        `written`: the longest data that may be written before it is answered.
+        `written`: the size of the longest data that may be written before the read runs.
         """
-        self._tree.settle()
+        self._tree.write_deferred()
         return foresee(self._view, frame, written)
 
     def size_of_target(self, frame: bytes) -> int:
-        """Return how long the record is of the node that a delete or a setACL names; 0: none."""
+        """Return the size of the record that a delete or a setACL names; 0 if there is none."""
         record = self._tree.node(_TARGET.pair(frame, BODY_AT)[0])
         return 0 if record is None else len(record)
 
@@ -230,12 +230,12 @@ class StateMachine:
 
     @property
     def configuration_version(self) -> int:
-        """Version of the configuration, as /zookeeper/config tells it."""
+        """The version in /zookeeper/config."""
         return genesis.configuration_version(self._tree)
 
     @property
     def is_founded(self) -> bool:
-        """Whether a configuration was applied; before, there is no znode."""
+        """Whether a configuration was applied. Before that, there is no znode."""
         return self._tree.node_count > 0
 
     @property
@@ -270,39 +270,39 @@ class StateMachine:
 
     @property
     def session_count(self) -> int:
-        """Number of sessions that live."""
+        """Number of live sessions."""
         return self._sessions.living_count
 
     def sessions(self) -> Iterator[int]:
-        """Go through the ids of all sessions that live."""
+        """Yield the ids of the live sessions."""
         return self._sessions.living()
 
     @property
     def expirable(self) -> KeysView[int]:
-        """Ids of all sessions that can expire: also of those that are barred until then."""
+        """The ids of all sessions that can expire, including barred ones."""
         return self._sessions.attachments.keys()
 
     @property
     def ending(self) -> dict[int, bytes]:
-        """By id, the sessions that are over and still have ephemeral nodes, for SWEEP."""
+        """The ended sessions that still have ephemeral znodes, and so need a SWEEP."""
         return self._sessions.ending
 
     def counting(self) -> quotas.Counting | None:
-        """Return what counts for the quotas that wait for it, for COUNTED; None: none does."""
+        """Return a generator that counts the quotas in UNCOUNTED; None if there are none."""
         context = self._context
         if context.has_uncounted:
             context.has_uncounted = next(self.store.rows(Table.UNCOUNTED), None) is not None
         return quotas.counting(context) if context.has_uncounted else None
 
     def session(self, session_id: int) -> SessionRecord | None:
-        """Return a session's attachment and timeout, or None when it is over or never was."""
+        """Return a session's attachment and timeout; None if it is over or unknown."""
         return self._sessions.get(session_id)
 
     def ephemerals(self) -> Generator[tuple[int, list[bytes]], None, None]:
-        """Go through all sessions and the paths of their ephemeral nodes, for administrators.
+        """Yield each session with the paths of its ephemeral znodes, for administrators.
 
-        A session with many comes several times, one with none once. Operations may be applied
-        meanwhile. Close the iterator when it is not used up.
+        Each session comes at least once, a large one in several slices. Entries may be applied
+        between steps. The caller must close the generator.
         """
         for session_id in sorted(self._sessions.living()):
             listing = self._sessions.ephemeral_listing(session_id)
@@ -326,5 +326,5 @@ class StateMachine:
         *,
         emptied: bool = True,
     ) -> list[tuple[bytes, int, int]]:
-        """Return (path, mzxid, pzxid) of at most `limit` nodes whose time has come, for REAP."""
+        """Return (path, mzxid, pzxid) of at most `limit` znodes that are due for a REAP."""
         return reaping.reapable(self._view.store, latest_ms, limit, age_of, emptied=emptied)

@@ -1,11 +1,10 @@
 """Creating, deleting and changing znodes.
 
-The order of the checks is ZooKeeper's, since the first that fails is the answer. A path that is in
-the tree is a legal one, so a path's syntax is looked at only where no node was found.
+The checks run in ZooKeeper's order, since the first failure is the reply. Every path in the tree is
+legal, so a path's syntax is checked only if no znode was found.
 
-Every function here takes the context, the permission its row demands, and the fields of the request
-as `RequestLayout` cuts them out; it returns the body of the reply, or raises the error of the reply
-and has changed nothing then.
+Each operation is an `Apply`. It returns the body of the reply, or raises the reply's error before
+it has changed anything.
 """
 
 from typing import Final
@@ -42,7 +41,7 @@ from coord.wire.errors import (
 from coord.wire.numbers import CreateFlag, EventType, OpCode
 
 TTL_MAX_MS: Final = (1 << 40) - 1
-UNSETTLED: Final = frozenset(
+DEFERRABLE: Final = frozenset(
     int(opcode)
     for opcode in (
         OpCode.CREATE,
@@ -52,24 +51,23 @@ UNSETTLED: Final = frozenset(
         OpCode.DELETE,
     )
 )
-"""What need not see the record of a parent as the creates and deletes before it left it."""
+"""The operations that can run while the tree defers the update of a parent."""
 
 _CREATED: Final = int(EventType.NODE_CREATED)
 _DELETED: Final = int(EventType.NODE_DELETED)
 _DATA_CHANGED: Final = int(EventType.NODE_DATA_CHANGED)
 _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 
-# Plain numbers: an attribute of an enumeration takes as long as a look into a dictionary.
+# Plain numbers: reading an enum member costs a dictionary lookup.
 _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 _TTL_KIND: Final = int(NodeKind.TTL)
 
-_QUOTA_PATH: Final = QUOTA_PATH  # compiled code finds it here without a search
+_QUOTA_PATH: Final = QUOTA_PATH  # compiled code finds it here without a lookup
 _OPEN_HEADS: Final = [new_head(kind, 0, OPEN_ACL) for kind in NodeKind]
 
 
-# What flags mean, for each family of op codes: the kind, and whether a number is appended.
-# Flags that are missing here get a `_refusal`.
+# For each family of op codes: flags -> (kind, is sequential). Other flags get a `_refusal`.
 _PLAIN: Final[dict[int, tuple[int, bool]]] = {
     int(CreateFlag.PERSISTENT): (_PERSISTENT, False),
     int(CreateFlag.EPHEMERAL): (_EPHEMERAL, False),
@@ -98,12 +96,12 @@ def create2(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def create_container(context: Context, needs: int, fields: Fields) -> bytes:
-    """Create a container, whatever the flags say of its kind; answer with path and Stat."""
+    """Create a container, whatever kind the flags name; answer with path and Stat."""
     return _path_and_stat(_create(context, needs, fields, _CONTAINER))
 
 
 def create_ttl(context: Context, needs: int, fields: Fields) -> bytes:
-    """Create a node that goes when it is idle and empty; answer with path and Stat."""
+    """Create a TTL node; answer with path and Stat."""
     return _path_and_stat(_create(context, needs, fields, _TTL))
 
 
@@ -115,7 +113,7 @@ def _path_and_stat(created: tuple[bytes, bytes]) -> bytes:
 def _create(
     context: Context, needs: int, fields: Fields, modes: dict[int, tuple[int, bool]]
 ) -> tuple[bytes, bytes]:
-    """Read the request, then create the node; return its path and its record."""
+    """Validate the request and create the znode; return its path and its record."""
     path: bytes = fields[0]
     data: bytes = fields[1]
     acl: bytes = fields[2]
@@ -147,9 +145,9 @@ def _place(
     *,
     is_sequential: bool,
 ) -> tuple[bytes, bytes]:
-    """Create the node that a request described.
+    """Check the parent and the name, and create the znode.
 
-    `cut`: where the last `/` of its path stands; `new`: its head, the ACL in that, its data.
+    `cut` is the position of the path's last `/`. `new` is (head, ACL, data).
     """
     tree = context.tree
     head, acl, data = new
@@ -163,9 +161,9 @@ def _place(
         parent_acl = znode.acl_of(parent)
         context.require(needs, parent_acl)
     if is_sequential:
-        path += b"%010d" % tree.births(parent_path, parent)
+        path += b"%010d" % tree.creates_under(parent_path, parent)
     name = path[cut + 1 :]
-    # With a parent in the tree, cut is 1 for "//name" alone.
+    # The parent exists, so cut is 1 only for "//name".
     if (cut == 1 or not is_name(name)) and path != ROOT:
         raise BadArguments
     if not tree.store.lacks(path, above, name):
@@ -186,20 +184,20 @@ def _place(
 
 
 def _fixed(context: Context, acl: bytes) -> bytes:
-    """Return the ACL to store, as the rules in force know it."""
+    """Return the ACL to store at the current format level."""
     knows_sasl = context.settings.format_level >= SEVENTH_RULES
     return fixed_acl(acl, identities_of(context.identities), knows_sasl=knows_sasl)
 
 
 def _refusal(flags: int, context: Context) -> ZooKeeperError:
-    """Return what flags deserve that have no meaning for an op code."""
+    """Return the error for flags that do not fit the op code."""
     if flags in _TTL and not context.settings.ttl_nodes:
         return Unimplemented()
     return BadArguments(f"flags {flags}")
 
 
 def _ttl(context: Context, ttl_ms: int) -> int:
-    """Return the time to live of a createTTL, if it may be."""
+    """Validate the time to live of a createTTL."""
     if not context.settings.ttl_nodes:
         raise Unimplemented
     if not 0 < ttl_ms <= TTL_MAX_MS:
@@ -208,7 +206,7 @@ def _ttl(context: Context, ttl_ms: int) -> int:
 
 
 def delete(context: Context, needs: int, fields: Fields) -> bytes:
-    """Delete a node without children; the permission is the parent's to give."""
+    """Delete a childless znode. The parent's ACL must permit it."""
     path: bytes
     path, version = fields
     cut = last_slash(path)
@@ -231,7 +229,7 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def remove(context: Context, path: bytes) -> None:
-    """Delete a node without children because its time has come; nobody is asked."""
+    """Delete a childless znode that has expired, without any check."""
     parent_path = parent_of(path)
     record, parent = context.tree.child(path), context.tree.parent(parent_path)
     assert record is not None, path
@@ -249,10 +247,10 @@ def _remove(context: Context, path: bytes, record: bytes, parent: tuple[bytes, b
 
 
 def reap(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Delete a container or TTL node that outlived its use, unless it changed meanwhile."""
+    """Delete a container or TTL node that is due, unless it has changed since."""
     path, mzxid, pzxid = fields
     record = context.tree.node(path)
-    # By the newer rules the leader has judged its age, by a clock that nobody sets.
+    # After level 1, the leader has judged the age by a monotonic clock.
     time_ms = context.tree.time_ms if context.settings.format_level < SEVENTH_RULES else None
     if record is not None and is_reapable(record, (mzxid, pzxid), time_ms):
         remove(context, path)
@@ -286,7 +284,7 @@ def set_data(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def set_acl(context: Context, needs: int, fields: Fields) -> bytes:
-    """Replace the ACL; answer with the Stat. No watch hears of it."""
+    """Replace the ACL; answer with the Stat. This triggers no watch."""
     path, acl, version = fields
     record = context.tree.node(path)
     if record is None and not is_path(path):
@@ -300,7 +298,7 @@ def set_acl(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def check(context: Context, needs: int, fields: Fields) -> bytes:
-    """Demand a version, and change nothing."""
+    """Check the version, and change nothing."""
     path: bytes
     path, version = fields
     record = context.tree.node(path)
@@ -312,7 +310,7 @@ def check(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def _missing(path: bytes) -> BadArguments | NoNode:
-    """Return why there is no node of this path."""
+    """Return the error for a path without a znode."""
     return NoNode() if is_path(path) else BadArguments()
 
 

@@ -1,15 +1,13 @@
-"""Placing a znode as it is at other servers, with its Stat: what a living migration is made of.
+"""PLACE copies a znode from another ensemble, with its Stat. A live migration uses it.
 
 Rules
 
-1. All of a znode is taken over but the number of its children, which is counted here. Who has
-   placed the children places their parent once more: each birth has changed its Stat.
-2. An ephemeral znode belongs to a session of this ensemble; whoever moves the old one's client to
-   it sees to that.
-3. The next operation here is newer than all that were made there: clients come along, and must not
-   meet an older state than the one that they have seen.
-4. What lies below /zookeeper is this ensemble's own.
-5. Quotas count what is placed, and refuse none of it: it is there already.
+1. Everything is copied except numChildren, which this tree counts. Placing a child changes its
+   parent's Stat, so the caller places the parent again afterwards.
+2. The owner of an ephemeral znode must be a session of this ensemble.
+3. The zxid rises to the other ensemble's, because its clients must not meet an older state here.
+4. Nothing at or below /zookeeper can be placed.
+5. Quotas count placed znodes, but refuse none: the data exists already.
 """
 
 from typing import Final
@@ -45,7 +43,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     owner: int = told[7]
     tree = context.tree
     old = tree.node(path)
-    births = int(old is None)
+    new_nodes = int(old is None)
     if old is None:
         old = _created(context, path, new_head(_EPHEMERAL if owner else _PERSISTENT, 0, acl), owner)
     elif znode.owner_of(old) != owner or old[KIND_AT] > _EPHEMERAL:
@@ -56,7 +54,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     more_bytes = len(data) - 4 - znode.data_length_of(old)
     tree.data_bytes += more_bytes
     if tree.quotas:
-        quotas.count(context, path, births, more_bytes)
+        quotas.count(context, path, new_nodes, more_bytes)
     tree.zxid = max(tree.zxid, fields[5], told[1], told[10])
     context.changed(int(EventType.NODE_DATA_CHANGED), path, tree.zxid, acl)
     return b""
@@ -73,6 +71,6 @@ def _created(context: Context, path: bytes, head: bytes, owner: int) -> bytes:
     if owner and context.sessions.get(owner) is None:
         raise SessionExpired
     created = tree.create(path, (parent_path, parent), head, bytes(4), owner)
-    tree.settle()
+    tree.write_deferred()
     context.changed(int(EventType.NODE_CREATED), path, tree.zxid, head[HEAD.size :])
     return created

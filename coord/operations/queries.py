@@ -1,10 +1,9 @@
 """Reading znodes: exists, getData, the children, the counts, the ephemerals.
 
-Every function here takes the view, who calls, the permission its row demands and the whole frame
-(xid, op code, body from offset 8); it returns the body of the reply or raises its error.
+Each operation is an `Answer`. It gets the whole frame, and returns the body of the reply or raises
+its error.
 
-What a read answers lies in the record as it goes out, so a read is a few cuts. Reads look a path
-up as it comes: what is no legal path is just not there, but for the empty one, which is the root.
+Reads do not validate paths: an illegal path is simply not found. The empty path means the root.
 """
 
 from contextlib import closing
@@ -43,21 +42,21 @@ _DATA: Final = int(WatchKind.DATA)
 _CHILDREN: Final = int(WatchKind.CHILDREN)
 
 SURPRISING_BYTES: Final = 256 << 10
-"""What an answer counts for that cannot be foreseen."""
+"""The estimate for a reply whose size cannot be foreseen."""
 NAME_BYTES: Final = 32
-"""What the name of a child counts for."""
+"""The estimate for one child's name."""
 _GET_DATA: Final = int(OpCode.GET_DATA)
 _EXISTS: Final = int(OpCode.EXISTS)
 _LISTS: Final = frozenset({int(OpCode.GET_CHILDREN), int(OpCode.GET_CHILDREN2)})
 
 _PATH_AND_WATCH: Final = PairLayout(GetDataRequest)
-"""Of exists, getData and getChildren alike."""
+"""Fits exists, getData and getChildren."""
 _PATH: Final = RequestLayout(GetAllChildrenNumberRequest)
 _PREFIX: Final = RequestLayout(GetEphemeralsRequest)
 
 
 def foresee(view: ReadView, frame: bytes, written: int) -> int:
-    """Return about how long the answer to a read would be; at least `written` where that fits."""
+    """Estimate the size of the reply to a read; for getData, at least `written`."""
     opcode = read_i32_be(frame, BODY_AT - 4)
     if opcode == _EXISTS:
         return STAT_SIZE
@@ -73,7 +72,7 @@ def foresee(view: ReadView, frame: bytes, written: int) -> int:
 
 
 def exists(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Answer with the Stat; a watch stays even where there is no node yet."""
+    """Answer with the Stat. A watch is set even if the znode does not exist."""
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
     record = _node(view, path)
     if record is None:
@@ -132,7 +131,7 @@ def get_all_children_number(
 
 
 def get_ephemerals(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
-    """Answer with the caller's own ephemeral nodes; the prefix is one of text, not of parts."""
+    """Answer with the caller's ephemeral znodes. The prefix may end inside a name."""
     prefix: bytes = _PREFIX.fields(frame, BODY_AT)[0][4:]
     if prefix.strip() in (b"", ROOT):
         prefix = b""
@@ -146,7 +145,7 @@ def get_ephemerals(view: ReadView, caller: Caller, _needs: int, frame: bytes) ->
 def _children(
     view: ReadView, caller: Caller, path: bytes, watch: int, count: int, stat: bytes
 ) -> bytes | Slices:
-    """Return the names of so many children as they go out, and what follows them."""
+    """Return the encoded names of a znode's `count` children, followed by `stat`."""
     names: list[bytes] | None = None
     if count <= FEW_NAMES:
         names = view.store.children(path or ROOT)
@@ -160,7 +159,7 @@ def _children(
 
 
 def next_slice(listing: Listing, count: int = SLICE_NAMES) -> list[bytes]:
-    """Return as many values as one slice may have; none when there are no more."""
+    """Return the next slice of a listing; nothing at its end."""
     values: list[bytes] = []
     size = 0
     while size < SLICE_BYTES and (few := listing.take(min(FEW_NAMES, count - len(values)))):
@@ -170,7 +169,7 @@ def next_slice(listing: Listing, count: int = SLICE_NAMES) -> list[bytes]:
 
 
 def _in_one_slice(listing: Listing) -> list[bytes] | None:
-    """Return all values, and close the listing; None: they are more than a slice."""
+    """Return all values, or None if they exceed one slice. Close the listing."""
     try:
         values = next_slice(listing)
         return None if listing.take(1) else values
@@ -181,7 +180,7 @@ def _in_one_slice(listing: Listing) -> list[bytes] | None:
 def _sliced_children(
     view: ReadView, caller: Caller, path: bytes, watch: int, stat: bytes
 ) -> Slices:
-    """Return the names of very many children, and what follows them."""
+    """Like `_children`, in slices."""
     if watch:
         view.watches.add(caller.watcher, path, _CHILDREN)
     listing = view.store.listing(path or ROOT)
@@ -189,7 +188,7 @@ def _sliced_children(
 
 
 def _few_descendants(view: ReadView, path: bytes) -> int | None:
-    """Look at all descendants of a node and return their number; None: they are too many."""
+    """Count a znode's descendants at once; None if they are too many."""
     count = work = 0
     with closing(descend(view.store, path)) as found:
         for each, record in found:
@@ -215,9 +214,9 @@ def _sliced_ephemerals(view: ReadView, caller: Caller, prefix: bytes) -> Slices:
 
 
 def _sliced(listing: Listing, end: bytes, prefix: bytes | None = None) -> Slices:
-    """Return a very long listing, slice by slice, and the end of the body.
+    """Encode a long listing in slices, followed by `end`.
 
-    With a prefix the listing is one of ephemeral nodes: return the paths that begin so.
+    With a prefix, the listing holds rows of EPHEMERALS, and only matching paths are kept.
     """
     parts, count, size = [b""], 0, 0
     try:
@@ -240,7 +239,7 @@ def _paths_in(rows: list[bytes], prefix: bytes) -> list[bytes]:
 
 
 def _packed(texts: list[bytes]) -> bytes:
-    """Return texts as they go out, each behind its length."""
+    """Encode each text behind its length."""
     packed = BytesWriter()
     for text in texts:
         write_i32_be(packed, len(text))

@@ -119,7 +119,7 @@ def created(context: Context, path: bytes) -> None:
     elif b"/" + name != USED:
         return
     if tree.store.get(QUOTA_PATH + limited + USED) is not None:
-        tree.settle()
+        tree.write_deferred()
         _count_anew(context, limited)
 
 

@@ -1,16 +1,16 @@
-"""What `reconfig` asks for: ZooKeeper's text of servers, made into the next configuration.
+"""Turns the text of a `reconfig` request into the next configuration.
 
 A server is `server.N=host:port:election port[:role][;[host:]client port]`, as in /zookeeper/config.
-Beside servers, lines are understood that ZooKeeper does not know:
+coord also accepts these lines, which ZooKeeper does not know:
 
     quorums=simple L=4 R=2      the quorum system
-    server.N.disk=new           the disk that server N has now takes the place of the one it lost
+    server.N.disk=new           server N's current disk replaces the one that it lost
     ttl=true                    whether znodes may have a time to live
     super_digest=user:hash      the super user; empty: none
-    digest_algorithm=SHA3-256   what passwords are hashed with; several with commas between them
+    digest_algorithm=SHA3-256   the hash algorithms for passwords, separated by commas
 
-Who joins as a participant is a learner first, and votes when it has caught up: see
-`coord.replica.changes`. One that follows already, and has caught up, votes at once.
+A new participant is a learner until it has caught up: see `coord.replica.changes`. A member that
+has already caught up becomes a voter at once.
 
 Source: server/PrepRequestProcessor.java (reconfig), server/quorum/QuorumPeer.java (QuorumServer).
 """
@@ -32,7 +32,7 @@ from coord.wire.requests import ReconfigRequest
 
 ID_MAX: Final = 255
 MEMBERS_MAX: Final = 100
-"""More than anybody has; a text could name a few thousand."""
+"""More than any real ensemble has. A request could name thousands."""
 _KEYS: Final = lazy_pattern(
     r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=|digest_algorithm=)"
 )
@@ -46,7 +46,7 @@ _ROLES: Final = {
 
 
 class WrongChangeError(Exception):
-    """What was asked for cannot be; the reason is for the log, since the protocol has no room."""
+    """The change is impossible. The reason goes to the log: `reconfig`'s reply has no room."""
 
 
 def next_configuration(
@@ -58,8 +58,8 @@ def next_configuration(
 ) -> Configuration:
     """Return the configuration that a request asks for; raises WrongChangeError.
 
-    `disks`: the disk ids of the members that follow and have caught up. `forgives`: who is to
-    leave may have left already, as for ZooKeeper: the reply to the first request may be lost.
+    `disks` holds the disk ids of the members that have caught up. With `forgives`, a leaving member
+    may be gone already, as in ZooKeeper: the client may be retrying after a lost reply.
     """
     is_whole = request.new_members is not None
     kept = {} if is_whole else {member.id: member for member in now.members}
@@ -74,15 +74,15 @@ def next_configuration(
         raise WrongChangeError(f"{len(changed.members)} members are more than {MEMBERS_MAX}")
     if reason := fault(changed):
         raise WrongChangeError(reason)
-    if place := _shared_place(changed, for_clients=is_whole):
-        raise WrongChangeError(f"{place} is the address of two things")
+    if place := _duplicate_address(changed, for_clients=is_whole):
+        raise WrongChangeError(f"{place} is used twice as an address")
     return changed
 
 
 def _with_line(
     draft: Configuration, line: str, now: Configuration, disks: Mapping[int, int]
 ) -> Configuration:
-    """Return a configuration as one more line wants it."""
+    """Apply one line of a request to the draft."""
     key, _, value = line.partition("=")
     key, value = key.strip(), value.strip()
     if key == "quorums":
@@ -106,9 +106,9 @@ def _with_line(
 
 
 def promoted(now: Configuration, disks: Mapping[int, int]) -> Configuration | None:
-    """Return a configuration in which learners vote that have caught up; None when none has.
+    """Return a configuration in which one learner that has caught up votes, or None.
 
-    Nor when the quorum system has no room for one more: `quorums` has to change with it.
+    A learner stays one while the quorum system has no room for another voter.
     """
     for learner in now.members:
         if learner.role == MemberRole.LEARNER and learner.id in disks:
@@ -121,7 +121,7 @@ def promoted(now: Configuration, disks: Mapping[int, int]) -> Configuration | No
 
 
 def readmitted(now: Configuration, disks: Mapping[int, int]) -> Configuration | None:
-    """Return a configuration in which a voter counts again that lost its disk; None: none has."""
+    """Return a configuration with the new disk of one voter that lost its disk, or None."""
     for voter in now.members:
         disk_id = disks.get(voter.id, voter.disk_id)
         if voter.role == MemberRole.VOTER and disk_id != voter.disk_id:
@@ -132,9 +132,9 @@ def readmitted(now: Configuration, disks: Mapping[int, int]) -> Configuration | 
 
 
 def moved(now: Configuration, places: Mapping[int, tuple[str, str]]) -> Configuration | None:
-    """Return a configuration that tells where replicas are; None while two would be at one place.
+    """Return a configuration with new addresses; None if two of them would be equal.
 
-    `places`: for peers and for clients, by replica.
+    `places`: replica -> (peer address, client address).
     """
     members = []
     for member in now.members:
@@ -142,7 +142,7 @@ def moved(now: Configuration, places: Mapping[int, tuple[str, str]]) -> Configur
         client = client or member.client_address
         members.append(attrs.evolve(member, peer_address=peer, client_address=client))
     changed = attrs.evolve(now.alone, members=tuple(members))
-    return None if _shared_place(changed) else changed
+    return None if _duplicate_address(changed) else changed
 
 
 def fault(configuration: Configuration) -> str:
@@ -170,7 +170,7 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
             raise WrongChangeError(f"digest_algorithm: {error}") from None
         changed = settings.with_digest_algorithms(algorithms)
     elif value and not hash_size(value):
-        raise WrongChangeError("super_digest is no user:hash with the base64 of a hash, as SHA-1")
+        raise WrongChangeError("super_digest is not user:hash, with the hash in base64")
     else:
         algorithms = guessed([hash_size(value)]) or DEFAULT_ALGORITHMS
         changed = attrs.evolve(settings, super_digest=value or None)
@@ -182,7 +182,7 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
 
 
 def usual_election_port(peer_port: int) -> int:
-    """Return a port that is not that of the peers: as usual with ZooKeeper, 3888 beside 2888."""
+    """Return ZooKeeper's customary election port: 3888 for the peer port 2888."""
     above = peer_port + 1000
     return above if above < 1 << 16 else peer_port - 1000
 
@@ -196,10 +196,10 @@ def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> by
     return jute.encode(settings.with_election_port(member.id, port if is_kept else None))
 
 
-def _shared_place(configuration: Configuration, *, for_clients: bool = False) -> str:
-    """Return an address that two members have, or one twice; "" where there is none.
+def _duplicate_address(configuration: Configuration, *, for_clients: bool = False) -> str:
+    """Return an address that occurs twice, or "".
 
-    `for_clients`: they may share one at which clients come in, as ZooKeeper lets a whole list do.
+    `for_clients`: members may share a client address, as ZooKeeper allows in a complete list.
     """
     clients = [member.client_address for member in configuration.members]
     places = [member.peer_address for member in configuration.members]
@@ -208,7 +208,7 @@ def _shared_place(configuration: Configuration, *, for_clients: bool = False) ->
 
 
 def _wanted_lines(request: ReconfigRequest) -> Iterator[str]:
-    """Split what joins, or the whole list: one of nobody, as of an empty file, is a list, too."""
+    """Split the joining servers or the complete list into lines. An empty list is complete too."""
     text = request.joining if request.new_members is None else request.new_members
     for line in _KEYS.split((text or "").strip()):
         yield line.strip().rstrip(",")
@@ -219,17 +219,17 @@ def _numbers(text: str) -> Iterator[int]:
         if not word.isascii() or not word.isdecimal() or len(word) > len(str(ID_MAX)):
             if not word:
                 continue
-            raise WrongChangeError(f"{word[:20]!r} is no id of a replica")
+            raise WrongChangeError(f"{word[:20]!r} is not a replica id")
         yield int(word)
 
 
 def is_readable(request: ReconfigRequest) -> bool:
-    """Tell whether a request names servers, whoever the members are."""
+    """Tell whether a request's syntax is valid, whatever the current members are."""
     try:
         list(_numbers(request.leaving or ""))
         for line in filter(None, _wanted_lines(request)):
             if found := _SERVER.fullmatch(line):
-                _places(found[2])
+                _addresses(found[2])
             elif "=" not in line or not _KEYS.match(f",{line}"):
                 return False
     except WrongChangeError:
@@ -238,14 +238,14 @@ def is_readable(request: ReconfigRequest) -> bool:
 
 
 def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[EnsembleMember, int]:
-    """Read one server, and its election port."""
+    """Parse one server line into the member and its election port."""
     found = _SERVER.fullmatch(line)
     if found is None:
-        raise WrongChangeError(f'{line[:80]!r} is no "server.N=host:port:port:role;client port"')
+        raise WrongChangeError(f'{line[:80]!r} is not "server.N=host:port:port:role;client port"')
     number = int(found[1])
     if not 1 <= number <= ID_MAX:
         raise WrongChangeError(f"id {number} is not between 1 and {ID_MAX}")
-    peer, role, client, election_port = _places(found[2])
+    peer, role, client, election_port = _addresses(found[2])
     known = now.member(number)
     disk_id = 0
     if role is MemberRole.VOTER:
@@ -262,13 +262,13 @@ def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[En
     return EnsembleMember(number, disk_id, role, peer, client), election_port
 
 
-def _places(text: str) -> tuple[str, MemberRole, str, int]:
-    """Read what follows `server.N=`: where peers come in, role, where clients do, election port."""
+def _addresses(text: str) -> tuple[str, MemberRole, str, int]:
+    """Parse the text behind `server.N=`: peer address, role, client address, election port."""
     server, _, client = text.partition(";")
     parts = re.fullmatch(r"(\[[^\]]+\]|[^:\[\]]+):(\d+):(\d+)(?::(\w+))?", server)
     role = _ROLES.get((parts[4] or "").lower()) if parts else None
     if parts is None or role is None:
-        raise WrongChangeError(f'{text[:80]!r} is no "host:port:port:role;client port"')
+        raise WrongChangeError(f'{text[:80]!r} is not "host:port:port:role;client port"')
     host, client = parts[1], client.partition(";")[0]
     try:
         peer = str(Address.parse(f"{host}:{parts[2]}"))

@@ -1,12 +1,12 @@
-"""A state goes on in another ensemble: restored from a backup, or rescued from a lost quorum.
+"""Carries a state over into a new ensemble, after a restore or the loss of a quorum.
 
-Clients, and whatever they told others, may know of later changes than this state does. So:
+Clients, and the systems that they talked to, may have seen later changes than this state has.
 
-1. No session goes on. Who held a lock learns that it is lost, and ephemeral znodes go, as after the
-   expiry of their sessions. The key of the passwords is another one, for ids are given again.
-2. zxids go on far above all that the ensemble before can have given: a client that has seen newer
-   ones is let in again, and fencing tokens never fall.
-3. The numbers of writes begin anew: nobody sends again what the ensemble before took.
+1. All sessions end as if they had expired, so holders learn that their locks are lost. The password
+   key changes, because session ids are used again.
+2. The zxid jumps above any that the old ensemble can have given. Clients that saw newer zxids can
+   connect, and fencing tokens never fall.
+3. Origins number their writes from 1 again. No replica resends a write of the old ensemble.
 """
 
 from typing import Final
@@ -25,11 +25,11 @@ from coord.state.store import Store, Table
 from coord.state.tree import DataTree
 
 ZXIDS_APART: Final = 1 << 40
-"""Between the beginnings of two ensembles that share a past: a year of 30,000 writes a second."""
+"""The size of the jump: a year of 30,000 writes a second."""
 
 
 def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
-    """Make a state that of a new ensemble, of this configuration; return the last zxid."""
+    """Convert the state for the new configuration; return the last zxid."""
     tree = DataTree(store)
     sessions, settings = SessionTable(tree), jute.decode_all(Settings, configuration.settings)
     context = Context(tree, sessions, settings, UNBOUNDED)

@@ -229,4 +229,4 @@ def _sweep(context: Context, session_id: int) -> None:
     sessions.swept(session_id, None if is_all else last)
     for path in sorted(paths):
         remove(context, path)
-    context.tree.settle()
+    context.tree.write_deferred()

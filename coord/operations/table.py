@@ -1,11 +1,11 @@
-"""The table: one row per op code. All that depends on the kind of a request is derived from it.
+"""One row for each operation. Whatever depends on a request's op code is derived from the rows.
 
-To add an operation: its request and reply in `coord.wire.requests`, a line in
-`coord.wire.opcodes.EXCHANGES`, a function in one of the modules beside this one, and a row here.
+To add an operation, add its request and reply to `coord.wire.requests`, a line to
+`coord.wire.opcodes.EXCHANGES`, a function to a module of this package, and a row here.
 """
 
 from enum import Enum
-from typing import Any, Final
+from typing import Final
 
 from coord.frozen import frozen
 from coord.operations import (
@@ -33,7 +33,7 @@ READ, WRITE, CREATE, DELETE, ADMIN = (
     Permission.ADMIN,
 )
 NOTHING: Final = Permission(0)
-"""The permission that an operation needs which checks none, or not that of one node."""
+"""For an operation that checks no permission, or not that of a single znode."""
 
 
 @frozen
@@ -45,11 +45,10 @@ class Write:
     needs: Permission
     """What the ACL of the node (create and delete: of its parent) must permit."""
     apply: Apply
-    """Does it on every replica, or raises what is wrong with it and changes nothing."""
     is_public: bool = True
     """Whether a client may send it by itself."""
     takes_room: bool = False
-    """Whether it may need more of the disk: then it is refused while that is nearly full."""
+    """Whether it may need disk space. Such a write is refused while the disk is nearly full."""
 
 
 @frozen
@@ -57,24 +56,9 @@ class Read:
     """A request that the client's own replica answers."""
 
     opcode: OpCode
-    """Its number."""
     needs: Permission
     """What the ACL of the node must permit."""
     answer: Answer
-    """Answers it, or raises what is wrong with it."""
-
-
-@frozen
-class Refused:
-    """What has an op code and yet is nothing that a client may ask for."""
-
-    opcode: OpCode
-    """Its number."""
-    why: str
-    """What it is instead."""
-
-
-Row = Write | Read | Refused
 
 
 IN_MULTI: Final = (
@@ -92,7 +76,7 @@ IN_MULTI_READ: Final = (
     Read(OpCode.GET_CHILDREN, READ, queries.get_children),
 )
 
-ROWS: Final[tuple[Row, ...]] = (
+ROWS: Final[tuple[Write | Read, ...]] = (
     *IN_MULTI,
     Write(
         OpCode.MULTI,
@@ -133,15 +117,11 @@ ROWS: Final[tuple[Row, ...]] = (
     Read(OpCode.ALTER, WRITE, ensemble.alter),
     Read(OpCode.BACKUP, READ | ADMIN, ensemble.backup),
     Read(OpCode.ENTRIES, READ | ADMIN, ensemble.entries),
-    Refused(OpCode.NOTIFICATION, "goes from server to client"),
-    Refused(OpCode.ERROR, "the type of a result"),
-    Refused(OpCode.DELETE_CONTAINER, "between ZooKeeper's servers; here Internal.REAP"),
-    Refused(OpCode.CREATE_SESSION, "between ZooKeeper's servers; here Internal.ATTACH"),
 )
 
 
 class RequestKind(Enum):
-    """What is to be done with a request of some op code."""
+    """How a replica handles a request."""
 
     READ = "answered by the replica that it came to"
     WRITE = "proposed, then applied by all"
@@ -151,7 +131,7 @@ class RequestKind(Enum):
 KINDS: Final[dict[int, RequestKind]] = {
     row.opcode: RequestKind.READ if isinstance(row, Read) else RequestKind.WRITE
     for row in ROWS
-    if isinstance(row, Read) or (isinstance(row, Write) and row.is_public)
+    if isinstance(row, Read) or row.is_public
 }
 """What a client may ask for; every other op code is refused."""
 
@@ -160,21 +140,12 @@ ANSWERS: Final[dict[int, tuple[Answer, int]]] = {
 }
 
 
-def request_of(row: Row) -> type[Any] | None:
-    """Return the record of the request; None for what is none."""
-    if row.opcode in REQUESTS:
-        return REQUESTS[Internal(row.opcode)]
-    exchange = EXCHANGES.get(OpCode(row.opcode))
-    return None if exchange is None else exchange[0]
-
-
 def _layout(row: Write) -> RequestLayout:
-    """Return where the fields of a write lie."""
     if row.opcode == OpCode.MULTI:
         return MultiLayout({part.opcode: _layout(part) for part in IN_MULTI})
-    request = request_of(row)
-    assert request is not None, row
-    return RequestLayout(request)
+    if isinstance(row.opcode, Internal):
+        return RequestLayout(REQUESTS[row.opcode])
+    return RequestLayout(EXCHANGES[OpCode(row.opcode)][0])
 
 
 APPLIES: Final[dict[int, tuple[Apply, int, RequestLayout]]] = {
@@ -184,14 +155,14 @@ APPLIES: Final[dict[int, tuple[Apply, int, RequestLayout]]] = {
 LAYOUTS: Final[dict[int, RequestLayout]] = {
     row.opcode: APPLIES[row.opcode][2] for row in ROWS if isinstance(row, Write) and row.is_public
 }
-"""Of the writes that a client may send."""
+"""The layouts of the writes that a client may send."""
 
 TAKE_ROOM: Final = frozenset(
     row.opcode for row in ROWS if isinstance(row, Write) and row.takes_room
 )
 
 _FLAGS: Final = 3
-"""Which of the fields of a create says what is created."""
+"""The position of the flags among the fields of a create."""
 _EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
 
 NEED_NO_SESSION: Final = frozenset(Internal)
@@ -199,19 +170,19 @@ NEED_NO_SESSION: Final = frozenset(Internal)
 
 
 def kind_of(opcode: int) -> RequestKind:
-    """Return what is to be done with a client's request."""
+    """Return how a replica handles this op code."""
     return KINDS.get(opcode, RequestKind.REFUSED)
 
 
 def takes_room(opcode: int, frame: bytes) -> bool:
-    """Tell whether a write of a client, whose shape was checked, may need more of the disk."""
+    """Tell whether a checked write may need disk space."""
     if opcode == OpCode.MULTI:
         return any(part in TAKE_ROOM for part, _ in LAYOUTS[opcode].fields(frame, BODY_AT))
     return opcode in TAKE_ROOM
 
 
 def wants_owner(opcode: int, frame: bytes) -> bool:
-    """Tell whether a write of a client, whose shape was checked, creates an ephemeral znode."""
+    """Tell whether a checked write creates an ephemeral znode."""
     if opcode not in (OpCode.CREATE, OpCode.CREATE2, OpCode.MULTI):
         return False
     fields = LAYOUTS[opcode].fields(frame, BODY_AT)

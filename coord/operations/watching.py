@@ -18,7 +18,7 @@ from coord.wire.numbers import AddWatchMode, EventType, WatcherType
 from coord.wire.requests import AddWatchRequest, ErrorReply
 
 _PATH_AND_NUMBER: Final = PairLayout(AddWatchRequest)
-"""Of checkWatches and removeWatches, too."""
+"""Also fits checkWatches and removeWatches."""
 _MODES: Final = {
     AddWatchMode.PERSISTENT: WatchKind.PERSISTENT,
     AddWatchMode.PERSISTENT_RECURSIVE: WatchKind.RECURSIVE,
@@ -26,9 +26,9 @@ _MODES: Final = {
 _TYPES: Final = frozenset(WatcherType)
 _DONE: Final = jute.encode(ErrorReply(0))
 _CAUGHT_UP: Final = -1
-"""The zxid of an event that setWatches makes up for."""
+"""The zxid of a missed event that setWatches delivers."""
 _AT_ONCE_BYTES: Final = 8 * SLICE_PATHS
-"""A setWatches that is no longer is checked in full and answered in one go."""
+"""A setWatches of up to this size is validated in full and answered at once."""
 
 
 class _List(IntEnum):
@@ -63,7 +63,7 @@ class _ListedPath:
 
 
 def add_watch(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Set a watch that stays; the path is not looked at."""
+    """Set a persistent watch. The path is not validated."""
     path, mode = _PATH_AND_NUMBER.pair(frame, BODY_AT)
     if mode not in _MODES:
         raise MarshallingError(f"mode {mode}")
@@ -88,19 +88,19 @@ def remove_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) ->
 
 
 def set_watches(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
-    """Set the one-shot watches of a lost connection again, telling what they missed."""
+    """Restore a lost connection's one-shot watches, and deliver the events that they missed."""
     return _set_again(view, caller, frame, _ONE_SHOTS)
 
 
 def set_watches2(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes | Slices:
-    """As setWatches, then the watches that stay, which are not caught up."""
+    """Like setWatches. It also restores persistent watches, without their missed events."""
     return _set_again(view, caller, frame, tuple(_List))
 
 
 def _set_again(
     view: ReadView, caller: Caller, frame: bytes, lists: tuple[_List, ...]
 ) -> bytes | Slices:
-    """Answer a short request now; of a long one even the decoding goes in slices."""
+    """Answer a short request at once. A long one is even decoded in slices."""
     since = decoded(_Since, frame).relative_zxid
     if len(frame) > _AT_ONCE_BYTES:
         return _setting(view, caller, since, _paths_in(frame, lists))
@@ -127,10 +127,10 @@ def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, b
 def _setting(
     view: ReadView, caller: Caller, since: int, paths: Iterable[tuple[_List, bytes]]
 ) -> Slices:
-    """Tell of what was missed, or set the watch where nothing was.
+    """For each path, deliver the missed event or else set the watch.
 
-    Each path is looked up when its turn comes: the client is told of what it missed till then, and
-    gets no answer of a later state before it was told of all.
+    Each path is looked up in its own slice. The client gets no reply from a later state before it
+    has all missed events.
     """
     for place, (named_in, path) in enumerate(paths, 1):
         record = event = None
@@ -148,7 +148,7 @@ def _setting(
 
 
 def _missed(named_in: _List, record: bytes | None, since: int) -> EventType | None:
-    """Return the event that a one-shot watch would have heard after the zxid `since`."""
+    """Return the event that a one-shot watch missed after the zxid `since`, or None."""
     if named_in is _List.EXIST:
         return None if record is None else EventType.NODE_CREATED
     if record is None:

@@ -1,1 +1,1 @@
-"""What a replica knows: the tree, the sessions, the watches; deterministic."""
+"""The state of a replica: znodes, sessions and watches. Deterministic."""

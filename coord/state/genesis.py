@@ -1,4 +1,4 @@
-"""What is there before the first operation: the replicated settings, and four znodes."""
+"""The state before the first operation: the replicated settings and four znodes."""
 
 from typing import Final
 
@@ -53,39 +53,39 @@ _DIGEST: Final = "digest"
 
 
 class NewerReleaseError(ValueError):
-    """The log is applied by rules that this code does not know; one sentence that says so."""
+    """The data has a format level that this release does not know."""
 
 
 @frozen
 class Settings:
-    """Made once by the founder of an ensemble, in entry 1; chance comes in as the two keys."""
+    """The replicated settings. The founder writes them into entry 1, with two random keys."""
 
     format_level: Int
     """Which rules apply to the log from here on."""
     password_key: Bytes
-    """Makes the passwords of sessions; 32 random bytes, a secret of the ensemble."""
+    """Derives the passwords of sessions; 32 random bytes, a secret of the ensemble."""
     path_key: Bytes
     """Keys the hash of paths in the store; 16 random bytes."""
     super_digest: Text
     """"user:hash" of the super user, as `digest` identities are; null when there is none."""
     ttl_nodes: Bool
-    """Whether createTTL is allowed; -6 (Unimplemented) otherwise, as ZooKeeper by default."""
+    """Whether createTTL is allowed. If not, it gets Unimplemented, as by ZooKeeper's default."""
     additions: Rest = b""
-    """Words "key:value" for the settings of later levels. A default has no word, so the bytes stay
+    """Settings of later levels, as words "key:value". A default has no word, so the bytes equal
     those that older releases store."""
 
     @property
     def election_port_of(self) -> dict[int, int]:
-        """By replica, where `reconfig` named another port than usual.
+        """Replica -> election port, where `reconfig` named an unusual one.
 
-        Nobody listens there: /zookeeper/config tells it to who compares that with what was asked
-        for.
+        coord does not listen there. It only shows the port in /zookeeper/config, because tools
+        compare that text with their request.
         """
         return {int(key): int(port) for key, port in self._added.items() if key.isdecimal()}
 
     @property
     def digest_algorithms(self) -> Algorithms:
-        """What passwords are hashed with."""
+        """The hash algorithms for passwords."""
         named = self._added.get(_DIGEST)
         return tuple(named.split(",")) if named else DEFAULT_ALGORITHMS
 
@@ -94,7 +94,7 @@ class Settings:
         return self._with(str(replica), str(port or ""))
 
     def with_digest_algorithms(self, algorithms: Algorithms) -> "Settings":
-        """Return the settings with other algorithms, from `EIGHTH_RULES` on; none: the default."""
+        """Return the settings with other algorithms. This needs `EIGHTH_RULES`."""
         return self._with(_DIGEST, "" if algorithms == DEFAULT_ALGORITHMS else ",".join(algorithms))
 
     @property
@@ -112,7 +112,7 @@ SETTINGS_KEY: Final = b"settings"
 CONFIG_PATH: Final = b"/zookeeper/config"
 QUOTA_PATH: Final = b"/zookeeper/quota"
 SPECIAL_PATHS: Final = frozenset((ROOT, b"/zookeeper", QUOTA_PATH, CONFIG_PATH))
-"""What cannot be deleted."""
+"""The znodes that cannot be deleted."""
 
 _UNFOUNDED: Final = Settings(FORMAT_LEVEL, b"", b"", super_digest=None, ttl_nodes=False)
 
@@ -123,8 +123,8 @@ _EMPTY: Final = bytes(4)
 def found(tree: DataTree, settings: Settings) -> None:
     """Put the keys and the first znodes into an empty tree."""
     begin(tree, settings)
-    # These children were never counted as created: so do ZooKeeper's, and the first sequence
-    # number below the root is 0. cversion is 2 * creates - children everywhere.
+    # As in ZooKeeper, these children do not count as created: the first sequence number below the
+    # root is 0. Everywhere, cversion is 2 * creates - children.
     _place(tree, ROOT, OPEN_ACL, children=1)
     _place(tree, b"/zookeeper", OPEN_ACL, children=2)
     _place(tree, QUOTA_PATH, OPEN_ACL, children=0)
@@ -132,13 +132,13 @@ def found(tree: DataTree, settings: Settings) -> None:
 
 
 def begin(tree: DataTree, settings: Settings) -> None:
-    """Put the keys into an empty tree, that of the paths before all else."""
+    """Put the path key, then the settings, into an empty tree."""
     tree.put_row(Table.META, PATH_KEY, settings.path_key)
     put_settings(tree, settings)
 
 
 def place_configuration(tree: DataTree) -> None:
-    """Create /zookeeper/config, which its parent counts already, without contents."""
+    """Create an empty /zookeeper/config, which its parent counts already."""
     _place(tree, CONFIG_PATH, READ_ACL, children=0, version=-1)
 
 

@@ -1,8 +1,8 @@
-"""How passwords of the scheme `digest` are hashed: the algorithms, by Java's names for them.
+"""The hash algorithms for passwords of the scheme `digest`, under their Java names.
 
-An ACL holds "user:hash" and does not name the algorithm. The length of the hash narrows it down,
-but SHA-256 and SHA3-256 have the same. So an ensemble may have several algorithms: a password then
-gives a client one identity for each of them.
+An ACL holds "user:hash" and does not name the algorithm. The hash's length does not identify it
+either: SHA-256 and SHA3-256 have the same. An ensemble may therefore have several algorithms, and a
+password gives a client one identity for each.
 
 Source: server/auth/DigestAuthenticationProvider.java (digestAlg).
 """
@@ -39,7 +39,7 @@ _is_base64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}").fullmatch
 
 
 def _size(name: str) -> int:
-    """Return how many bytes a hash has; 0 if this host's OpenSSL lacks the algorithm."""
+    """Return the hash's size in bytes; 0 if this host's OpenSSL lacks the algorithm."""
     try:
         return hashlib.new(name, usedforsecurity=False).digest_size
     except ValueError:
@@ -48,11 +48,11 @@ def _size(name: str) -> int:
 
 _SIZES: Final = {java: size for java, name in _HASHLIB_NAMES.items() if (size := _size(name))}
 ALGORITHMS: Final = tuple(_SIZES)
-"""Those that this host can compute."""
+"""The algorithms that this host can compute."""
 
 
 def algorithms_in(text: str) -> Algorithms:
-    """Read names with commas between them, in any of Java's spellings; raises ValueError."""
+    """Parse a comma-separated list, in any of Java's spellings; raises ValueError."""
     known = {"SHA": SHA1} | {_plain(name): name for name in ALGORITHMS}
     try:
         return tuple(dict.fromkeys(known[_plain(word)] for word in text.split(",")))
@@ -65,14 +65,14 @@ def _plain(name: str) -> str:
 
 
 def digest_id(credential: bytes, algorithm: str = SHA1) -> str:
-    """Return the id of a "user:password": user, and a hash over both."""
+    """Return "user:hash" for "user:password". The hash covers both."""
     user = credential.partition(b":")[0].decode(errors="replace")
     hashed = hashlib.new(_HASHLIB_NAMES[algorithm], credential, usedforsecurity=False)
     return f"{user}:{b64encode(hashed.digest()).decode()}"
 
 
 def hash_size(digest: str) -> int:
-    """Return how many bytes the hash in "user:hash" has; 0 if no algorithm makes such a hash."""
+    """Return the size in bytes of the hash in "user:hash"; 0 if no algorithm fits."""
     user, _, text = digest.partition(":")
     size = len(text.rstrip("=")) * 3 // 4
     return (
@@ -81,19 +81,19 @@ def hash_size(digest: str) -> int:
 
 
 def algorithms_of(credential: bytes, digest: str) -> Algorithms:
-    """Return the algorithm that makes this id of a credential; none for another password."""
+    """Return the algorithms that turn the credential into this id; none for a wrong password."""
     size = hash_size(digest)
     fitting = (name for name in ALGORITHMS if _SIZES[name] == size)
     return tuple(name for name in fitting if digest_id(credential, name) == digest)
 
 
 def guessed(sizes: Collection[int]) -> Algorithms:
-    """Return every algorithm of Java's that makes hashes of one of these sizes."""
+    """Return each Java algorithm whose hashes have one of these sizes."""
     return tuple(name for name in ALGORITHMS if _SIZES[name] in sizes and name not in _NOT_IN_JAVA)
 
 
 def lockout(sizes: Iterable[int], algorithms: Algorithms) -> str:
-    """Say which hashes of these sizes no password fits, and the remedy; "" if there are none."""
+    """Warn of hashes whose size fits none of the algorithms; "" if there are none."""
     lacking = guessed(set(sizes) - {_SIZES.get(name) for name in algorithms})
     if not lacking:
         return ""

@@ -1,4 +1,4 @@
-"""Which paths a znode may have; paths are UTF-8 bytes here."""
+"""Which paths a znode may have. Paths are UTF-8 bytes here."""
 
 import re
 from typing import Final
@@ -8,11 +8,12 @@ from mypy_extensions import i64
 ROOT: Final = b"/"
 _SLASH: Final = ord("/")
 _LOOKED_AT: Final = 64
-"""So much of the end of a path is searched here before `rfind`: compiled, that takes a quarter."""
+"""`last_slash` scans this many bytes before it calls `rfind`: compiled, a scan is 4 times
+faster."""
 
-# Where the parent exists, its path is legal: then only the name has to be looked at.
+# Printable ASCII without the slash.
 _is_plain: Final = re.compile(rb"[ -.0-~]+").fullmatch
-# UTF-16 units that ZooKeeper forbids; characters beyond 16 bits are pairs of d800-dfff there.
+# ZooKeeper forbids these UTF-16 units. Characters beyond 16 bits are pairs from d800-dfff there.
 _is_printable: Final = re.compile(
     r"[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]+"
 ).fullmatch
@@ -39,7 +40,7 @@ def is_path(path: bytes) -> bool:
 
 
 def last_slash(path: bytes) -> int:
-    """Return where the last `/` of a path stands; -1: nowhere."""
+    """Return the position of the last `/`, or -1."""
     at: i64 = len(path) - 1
     least = at - _LOOKED_AT
     while at >= 0 and path[at] != _SLASH:

@@ -1,7 +1,7 @@
-"""Who may do what: ACLs as the bytes they are stored in, identities, schemes of authentication.
+"""ACLs in their stored encoding, identities, and authentication.
 
-Nearly every znode is open to the world, so that case is one comparison of bytes; the others are
-computed once for each ACL, set of identities and permission.
+Nearly every znode is open to the world, so that case is one comparison of bytes. Other results are
+cached by ACL, identities and permission.
 """
 
 import ipaddress
@@ -28,28 +28,28 @@ from coord.wire.records import Acl, Id
 
 ANYONE: Final = Id("world", "anyone")
 SASL: Final = "sasl"
-"""The scheme of who logged in by SASL; known to ACLs since format level 7."""
+"""ACLs may name this scheme from format level 7 on."""
 _is_principal: Final = re.compile(r"[^@]*|[^/@]*(/[^/@]*)?@[^/@]*").fullmatch
 SUPER: Final = Id("super", "")
-"""Passes every check; given for the super user's credential."""
+"""The identity that a super user gets. It passes every check."""
 SASL_SUPER: Final = Id(SASL, "super")
-"""Whatever an ACL grants to anybody who logged in by SASL, it grants to this one."""
+"""Matches every ACL entry of the scheme `sasl`."""
 
 SCHEME_SHOWN_MAX: Final = 60
 IDENTITIES_MAX: Final = 100
-"""How many identities a connection may gather; they travel with each of its writes."""
+"""The limit for one connection, whose identities are logged with each of its writes."""
 IDENTITIES_BYTES_MAX: Final = 8192
-"""How long they may be together; a write carries them in at most 65,535 bytes."""
+"""The limit for their encoded size. An operation has room for 65,535 bytes."""
 
 _READ: Final = int(Permission.READ)
 _CACHED: Final = 1024
-"""How many results are kept: ACLs and identities are few beside znodes."""
+"""Entries of each cache. There are far fewer ACLs and identities than znodes."""
 
 _SCHEMES: Final = frozenset(("world", "digest", "ip", "x509", SASL))
 
 ACL_ENTRIES_MAX: Final = 500
 ACL_BYTES_MAX: Final = 16384
-"""Longer ACLs are refused with InvalidAcl: each check of permission would read them."""
+"""A longer ACL gets InvalidAcl, because each permission check reads all of it."""
 
 
 @frozen
@@ -57,7 +57,7 @@ class AclList:
     """A vector<ACL> by itself."""
 
     acls: Vector[Acl]
-    """The entries; null as good as none."""
+    """Null means the same as empty."""
 
 
 @frozen
@@ -65,7 +65,6 @@ class IdList:
     """A vector<Id> by itself."""
 
     ids: Vector[Id]
-    """The identities."""
 
 
 READ_ACL: Final = jute.encode(AclList((Acl(Permission.READ, ANYONE),)))
@@ -73,17 +72,17 @@ READ_ACL: Final = jute.encode(AclList((Acl(Permission.READ, ANYONE),)))
 
 @lru_cache(_CACHED)
 def identities_of(encoded: bytes) -> tuple[Id, ...]:
-    """Return the identities that travelled with an operation."""
+    """Decode the identities of an operation."""
     return jute.decode_all(IdList, encoded).ids or ()
 
 
 def encode_identities(identities: tuple[Id, ...]) -> bytes:
-    """Return identities as they travel."""
+    """Encode the identities of an operation."""
     return jute.encode(IdList(identities))
 
 
 def may_read(acl: bytes, identities: tuple[Id, ...]) -> bool:
-    """Tell whether an event about a node with this ACL may be told to a connection."""
+    """Tell whether these identities may get events about a znode with this ACL."""
     return acl == OPEN_ACL or permits(acl, identities, _READ)
 
 
@@ -111,8 +110,8 @@ def _matches(who: Id, granted: Id) -> bool:
 
 
 def end_of_acl(data: bytes, at: int) -> int:
-    """Return where a vector<ACL> ends that a client sent; raises InvalidAcl when it is too long."""
-    # The count is looked at first: decoding a megabyte of entries would hold up everybody.
+    """Return where a client's vector<ACL> ends; raises InvalidAcl if it is too long."""
+    # Check the count first: decoding a megabyte of entries would block the replica.
     if int.from_bytes(data[at : at + 4], signed=True) > ACL_ENTRIES_MAX:
         raise InvalidAcl(f"more than {ACL_ENTRIES_MAX} entries")
     try:
@@ -126,10 +125,10 @@ def end_of_acl(data: bytes, at: int) -> int:
 
 @lru_cache(_CACHED)
 def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True) -> bytes:
-    """Return the ACL to store: "auth" replaced by who asks, doubles removed.
+    """Return the ACL to store: without duplicates, and with the caller's identities for "auth".
 
-    Raises InvalidAcl when it is empty, too long or names what cannot be, MarshallingError for a
-    null id. `knows_sasl`: False by the rules of the releases before.
+    Raises InvalidAcl if it is empty, too long or has an invalid id, and MarshallingError for a null
+    id. `knows_sasl` is False at format level 1.
     """
     schemes = _SCHEMES if knows_sasl else _SCHEMES - {SASL}
     entries = dict.fromkeys(jute.decode_all(AclList, acl).acls or ())
@@ -138,7 +137,7 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
         if each.id.scheme == "auth":
             known = [who for who in identities if who.scheme in schemes - {"ip"}]
             if not known:
-                raise InvalidAcl("auth without an authenticated identity")
+                raise InvalidAcl("the scheme 'auth' needs an authenticated client")
             fixed += [Acl(each.perms, who) for who in known]
         elif each.id.scheme in schemes and _is_valid(each.id):
             fixed.append(each)
@@ -164,12 +163,12 @@ def _is_valid(who: Id) -> bool:
         return "=" in who.id
     if who.scheme == SASL:
         return _is_principal(who.id) is not None
-    # As ZooKeeper splits: empty parts at the end do not count, elsewhere they do.
+    # ZooKeeper splits with Java's `split`, which drops trailing empty parts.
     return who.id.rstrip(":").count(":") == 1
 
 
 def masked_acl(acl: bytes) -> bytes:
-    """Return the ACL for who is no admin of the node: without the hashes of passwords."""
+    """Return the ACL without password hashes, for a caller who lacks ADMIN."""
     acls = jute.decode_all(AclList, acl).acls or ()
     return jute.encode(AclList(tuple(Acl(each.perms, _masked(each.id)) for each in acls)))
 
@@ -196,7 +195,7 @@ def _address(text: str) -> _Address | None:
 
 
 def _network(text: str) -> tuple[_Address, int] | None:
-    """Read "address" or "address/bits"; None when it is neither."""
+    """Parse "address" or "address/bits"; None if it is neither."""
     host, slash, suffix = text.partition("/")
     address = _address(host)
     if address is None:
@@ -233,28 +232,28 @@ def authenticate(
     *super_digests: str | None,
     algorithms: Algorithms = DEFAULT_ALGORITHMS,
 ) -> tuple[Id, ...]:
-    """Return the identities of a connection after it showed a credential; raises AuthFailed.
+    """Return a connection's identities after an auth request; raises AuthFailed.
 
-    `super_digests`: the ids of super users. They may be hashed with any algorithm, so that a change
-    of `algorithms` never locks out who could undo it.
+    `super_digests` are the ids of super users. They match under any algorithm, so that a change of
+    `algorithms` never locks out the user who could undo it.
     """
     if scheme == "ip" or (scheme == "x509" and any(each.scheme == scheme for each in identities)):
-        return identities  # address and certificate are known; ZooKeeper agrees and does nothing
+        return identities  # already known from the socket; ZooKeeper does nothing either
     if scheme != "digest" or credential is None:
         shown = (scheme or "")[:SCHEME_SHOWN_MAX]
-        raise AuthFailed(f"it says who it is by {shown!r}, and not by 'digest' and a password")
+        raise AuthFailed(f"it sent the auth scheme {shown!r}; send 'digest' and a password")
     known = [Id("digest", digest_id(credential, each)) for each in algorithms if each in ALGORITHMS]
     is_super = any(algorithms_of(credential, each) for each in super_digests if each)
     return gathered(identities, *([SUPER] if is_super else []), *known)
 
 
 def digests_among(users: Iterable[Id]) -> list[str | None]:
-    """Return the ids of the users that are known by a password."""
+    """Return the ids of the users with the scheme `digest`."""
     return [who.id for who in users if who.scheme == "digest"]
 
 
 def gathered(identities: tuple[Id, ...], *shown: Id) -> tuple[Id, ...]:
-    """Return the identities of a connection with others that it has proved; raises AuthFailed."""
+    """Add proven identities to those of a connection; raises AuthFailed over the limits."""
     everybody = tuple(dict.fromkeys([*identities, *shown]))
     encoded_size = len(encode_identities(everybody))
     if len(everybody) > IDENTITIES_MAX or encoded_size > IDENTITIES_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Which containers and TTL nodes may go; the leader asks, and each is checked again at apply."""
+"""Finds the containers and TTL nodes that are due. The leader looks; each replica checks again."""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -11,15 +11,15 @@ from coord.state.store import Store, Table
 from coord.state.tree import due_of
 
 ROWS_MAX: Final = 10_000
-"""Looked at in one go, which takes some 15 ms."""
+"""Rows that one look may read, which takes about 15 ms."""
 
 LOOK_MS: Final = 1000
-"""Between two looks."""
+"""The interval between two looks."""
 TURN_MS: Final = 10_000
-"""Between two looks that go further than the first rows: to many more, which takes its time."""
+"""The interval between two long looks, which also read rows behind the first ones."""
 
 AgeOf = Callable[[int, int], int]
-"""For how many ms a znode has been as it is, by the zxid and the time of its last change."""
+"""(zxid, time of a znode's last change) -> the znode's age in ms."""
 
 
 def reapable(
@@ -30,15 +30,14 @@ def reapable(
     *,
     emptied: bool = True,
 ) -> list[tuple[bytes, int, int]]:
-    """Return (path, mzxid, pzxid) of at most `limit` nodes that may go, the longest due first.
+    """Return (path, mzxid, pzxid) of at most `limit` znodes that are due, the oldest first.
 
-    Reads no more nodes than that: those with children are not listed. But where a clock was set,
-    many may only seem to be due, and come first: then a part of the others has its turn, too, now
-    and then, by the time of day.
+    After a clock was set, the first rows may only seem to be due. Every TURN_MS a look therefore
+    reads `limit` further rows too, other ones each time.
 
-    latest_ms: the time of day; a later one, if some were written while the clock was ahead.
-    age_of: tells the age of a node; the time of day does where it is left out.
-    emptied: with the containers whose last child has gone; they are due at any time.
+        latest_ms: the time of day; later, if znodes were written while the clock was ahead.
+        age_of: gives a znode's age. Without it, `latest_ms` alone decides.
+        emptied: include containers whose last child is gone, which are always due.
     """
     found: list[tuple[bytes, int, int]] = []
     for _key, value in _seem_due(store, latest_ms, limit, emptied=emptied):
@@ -58,7 +57,7 @@ def reapable(
 def _seem_due(
     store: Store, latest_ms: int, limit: int, *, emptied: bool
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Go through the first rows that are due, and now and then through as many further on."""
+    """Yield the first rows that are due and, in a long look, as many later ones."""
     least = b"" if emptied else rows.due_key(1)  # emptied containers are due from 0 on
     asked = itertools.islice(store.rows(Table.REAPABLE, b"", least), ROWS_MAX)
     due = itertools.takewhile(lambda row: rows.due_of(row[0]) < latest_ms, asked)
@@ -70,9 +69,9 @@ def _seem_due(
 
 
 def is_reapable(record: bytes, seen: tuple[int, int], time_ms: int | None) -> bool:
-    """Tell whether a node is as it was seen (mzxid, pzxid), still childless, and due.
+    """Tell whether a znode is unchanged since `seen` (mzxid, pzxid), childless and due.
 
-    time_ms: the time of day; None where another clock was asked whether it is due.
+    `time_ms` is the time of day, or None if the leader has already judged the age.
     """
     if record[KIND_AT] not in (NodeKind.CONTAINER, NodeKind.TTL) or znode.children_of(record):
         return False

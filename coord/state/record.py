@@ -1,13 +1,13 @@
-"""A znode as one immutable run of bytes: what a read answers lies in it as it goes out.
+"""A znode's record: immutable bytes, laid out so that the reply to a read is a slice of them.
 
     checksum u32 | kind u8 | ttl_ms i64 | creates i64 | acl_length u32
     | acl (vector<ACL>) | data (buffer: length i32, -1 for null; bytes) | Stat (68 bytes)
 
-The body of getData's reply is everything behind the ACL, that of exists the last 68 bytes. All
-numbers are big-endian, as on the wire.
+getData replies with everything behind the ACL, exists with the last 68 bytes. All numbers are
+big-endian, as on the wire.
 
-The checksum is a CRC-32 over the path and all that follows the checksum: it finds damage on disk
-and it is the znode's term in the digest of the state.
+The checksum is a CRC-32 of the path and the rest of the record. It detects damage on disk, and it
+is the znode's term in the digest of the state.
 """
 
 import zlib
@@ -22,11 +22,11 @@ from coord.wire.records import StatRecord
 
 
 class NodeKind(IntEnum):
-    """What ends a znode besides a delete."""
+    """The kinds of znodes, and what deletes each automatically."""
 
     PERSISTENT = 0  # nothing
     EPHEMERAL = 1  # the end of its owner's session
-    CONTAINER = 2  # the end of its last child
+    CONTAINER = 2  # the deletion of its last child
     TTL = 3  # ttl_ms without children and without a change of its data
 
 
@@ -43,16 +43,16 @@ ACL_LENGTH: Final = Struct(">I")
 ACL_LENGTH_AT: Final = 21
 ACL_AT: Final = 25
 OPEN_ACL: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
-"""Everybody may do everything: nearly every znode has it, so it is compared as bytes. Here, since
-this is compiled: each write looks at it several times."""
+"""world:anyone with all permissions. Nearly every znode has it, so it is compared as bytes. It is
+defined in this compiled module because each write reads it several times."""
 OPEN_ACL_PREFIXED: Final = ACL_LENGTH.pack(len(OPEN_ACL)) + OPEN_ACL
-"""As it lies in a record at `ACL_LENGTH_AT`."""
+"""The open ACL as it is stored at `ACL_LENGTH_AT`."""
 OPEN_BODY_AT: Final = ACL_AT + len(OPEN_ACL)
-"""Where the data begins in a record with this ACL."""
+"""Where the data begins in a record with the open ACL."""
 STAT: Final = Struct(">qqqqiiiqiiq")
-"""In the order of `coord.wire.records.Stat`: czxid first, pzxid last."""
+"""In the order of `coord.wire.records.StatRecord`."""
 STAT_SIZE: Final = 68
-# Where fields lie in it.
+# Offsets within the Stat.
 MZXID: Final = 8
 CTIME: Final = 16
 VERSION: Final = 32
@@ -68,7 +68,7 @@ _INT_MIN: Final = -(2**31)
 
 
 def _fastest_crc32() -> Any:
-    """Return isal's CRC-32, where it is installed: zlib's, in a third of the time."""
+    """Return isal's CRC-32 if it is installed: it equals zlib's and is 3 times faster."""
     try:
         from isal import isal_zlib
     except ImportError:
@@ -77,34 +77,33 @@ def _fastest_crc32() -> Any:
 
 
 crc32: Final[Callable[..., int]] = _fastest_crc32()
-"""Of some bytes, and of those before them, whose CRC-32 may follow. Final, so that it is found at
-once where this is compiled."""
+"""crc32(data, previous=0). Final, so that compiled code finds it without a lookup."""
 
 
 _JOINED_BYTES_MAX: Final = 4096
 
 
 def crc32_over(first: bytes, second: bytes) -> int:
-    """Return the CRC-32 of both; short ones are joined, since two calls take longer than that."""
+    """Return the CRC-32 of both. Joining short inputs is faster than two calls."""
     if len(second) <= _JOINED_BYTES_MAX:
         return crc32(first + second)
     return crc32(second, crc32(first))
 
 
 def wrapped(number: int) -> int:
-    """Return a number as four bytes hold it: what is beyond the greatest is below zero."""
+    """Wrap a number that overflows a signed 32-bit integer."""
     return number if number <= _INT_MAX else number + 2 * _INT_MIN
 
 
 def sealed(path: bytes, content: bytes) -> bytes:
-    """Return the record of a znode from all that follows its checksum."""
+    """Prepend the checksum to the rest of a record."""
     record = BytesWriter()
     record.write(content)
     return _sealed(path, record)
 
 
 def _sealed(path: bytes, record: BytesWriter) -> bytes:
-    """Return the record from what was written; the writer is used again: that takes less."""
+    """Like `sealed`. Reusing the writer is faster than making another."""
     content = record.getvalue()
     record.truncate(0)
     write_i32_be(record, wrapped(crc32_over(path, content)))
@@ -120,7 +119,7 @@ def is_intact(path: bytes, record: bytes) -> bool:
 
 
 def new_head(kind: int, ttl_ms: int, acl: bytes) -> bytes:
-    """Return what begins the content of a new znode (`NodeKind`), its ACL included."""
+    """Return a new record's bytes from the kind to the end of the ACL."""
     return HEAD.pack(kind, ttl_ms, 0, len(acl)) + acl
 
 
@@ -145,7 +144,7 @@ def new_record(path: bytes, head: bytes, data: bytes, zxid: int, time_ms: int, o
 def with_data(
     record: bytes, path: bytes, data: bytes, zxid: int, time_ms: int
 ) -> tuple[bytes, bytes]:
-    """Return the record after a change of the data, a jute buffer; and its Stat."""
+    """Return the record and its Stat after a setData. `data` is a jute buffer."""
     at = len(record) - STAT_SIZE
     version: int = read_i32_be(record, at + VERSION)
     content = BytesWriter()
@@ -167,7 +166,7 @@ def with_data(
 
 
 def with_text(record: bytes, path: bytes, text: bytes) -> bytes:
-    """Return the record with other data, of which the Stat tells nothing but the length."""
+    """Return the record with other data. Only the length changes in the Stat."""
     at = len(record) - STAT_SIZE
     content = BytesWriter()
     content.write(record[HEAD_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)])
@@ -180,7 +179,7 @@ def with_text(record: bytes, path: bytes, text: bytes) -> bytes:
 
 
 def with_children_created(record: bytes, path: bytes, zxid: int, count: int) -> tuple[bytes, int]:
-    """Return a parent's record after the birth of so many children; and how its checksum moved."""
+    """Return a parent's record after `count` creates, and the change of its checksum."""
     at = len(record) - STAT_SIZE
     cversion: int = read_i32_be(record, at + CVERSION)
     content = BytesWriter()
@@ -189,23 +188,23 @@ def with_children_created(record: bytes, path: bytes, zxid: int, count: int) -> 
     write_i64_be(content, read_i64_be(record, CREATES_AT) + count)
     content.write(record[ACL_LENGTH_AT : at + CVERSION])
     write_i32_be(content, wrapped(cversion + count))
-    return _with_family(content, record, path, zxid, count)
+    return _with_child_count(content, record, path, zxid, count)
 
 
 def with_children_deleted(record: bytes, path: bytes, zxid: int, count: int) -> tuple[bytes, int]:
-    """Return a parent's record after the death of so many children; and how its checksum moved."""
+    """Return a parent's record after `count` deletes, and the change of its checksum."""
     at = len(record) - STAT_SIZE
     cversion: int = read_i32_be(record, at + CVERSION)
     content = BytesWriter()
     content.write(record[HEAD_AT : at + CVERSION])
     write_i32_be(content, wrapped(cversion + count))
-    return _with_family(content, record, path, zxid, -count)
+    return _with_child_count(content, record, path, zxid, -count)
 
 
-def _with_family(
+def _with_child_count(
     content: BytesWriter, record: bytes, path: bytes, zxid: int, children: int
 ) -> tuple[bytes, int]:
-    """Write the rest behind cversion: so many children more, and the zxid of that."""
+    """Write the fields behind cversion: numChildren changes by `children`, pzxid is `zxid`."""
     at = len(record) - STAT_SIZE
     write_i32_be(content, read_i32_be(record, at + AVERSION))
     write_i64_be(content, read_i64_be(record, at + OWNER))
@@ -230,7 +229,7 @@ def with_acl(record: bytes, path: bytes, acl: bytes) -> bytes:
 
 
 def next_version(version: int) -> int:
-    """Return the version after this one: beyond the greatest comes the least; never -1 (any)."""
+    """Return the next version. It wraps around, and skips -1, which means "any"."""
     if version == _INT_MAX:
         return _INT_MIN
     return version + 1 if version != -2 else 0
@@ -253,13 +252,13 @@ def body_of(record: bytes) -> bytes:
 
 
 def data_of(record: bytes, most: int = _INT_MAX) -> bytes:
-    """Return the data, or at most so many bytes of it; none for null."""
+    """Return at most `most` bytes of the data; b"" for null."""
     at: int = ACL_AT + read_i32_be(record, ACL_LENGTH_AT) + 4
     return record[at : min(at + most, len(record) - STAT_SIZE)]
 
 
 def stat_of(record: bytes) -> StatRecord:
-    """Return the Stat; for all but the hot path."""
+    """Decode the Stat. Too slow for the hot path."""
     return StatRecord(*STAT.unpack_from(record, len(record) - STAT_SIZE))
 
 
@@ -279,7 +278,7 @@ def mzxid_of(record: bytes) -> int:
 
 
 def pzxid_of(record: bytes) -> int:
-    """Return the zxid of the last birth or death of a child, or of the node's own birth."""
+    """Return the zxid of the last create or delete of a child, or else of the znode's create."""
     return read_i64_be(record, len(record) - STAT_SIZE + PZXID)
 
 

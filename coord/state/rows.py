@@ -1,7 +1,7 @@
-"""The small rows beside the tree: their checksums and the layout of their keys.
+"""The rows of the tables beside the znodes: their checksums and their keys.
 
-A value in a store is `checksum u32 | value`; the checksum covers table, key and value and is the
-row's term in the digest.
+A stored value is `checksum u32 | value`. The checksum covers table, key and value, and is the row's
+term in the digest.
 """
 
 from hashlib import blake2b
@@ -14,7 +14,7 @@ from coord.state.store import Table
 _CHECKSUM_SIZE: Final = CHECKSUM.size
 _HASH_SIZE: Final = 16
 _PATH_LENGTH_MAX: Final = 180
-"""A longer path is hashed in a key: keys have at most 200 bytes."""
+"""A key holds the hash of a longer path, because keys have at most 200 bytes."""
 
 _SESSION: Final = Struct(">q")
 _DUE: Final = Struct(">q")
@@ -50,23 +50,23 @@ def ephemeral_key(session_id: int, path: bytes) -> bytes:
 
 
 def reapable_key(due_ms: int, path: bytes) -> bytes:
-    """Return the key under which a node is listed that may go from `due_ms` on."""
+    """Return the key in REAPABLE of a znode that is due from `due_ms` on."""
     return _DUE.pack(due_ms) + _hash(path)
 
 
 def due_key(due_ms: int) -> bytes:
-    """Return what the keys of the nodes begin with that may go from `due_ms` on."""
+    """Return the prefix of the keys in REAPABLE with this due time."""
     return _DUE.pack(due_ms)
 
 
 def due_of(key: bytes) -> int:
-    """Return from when on the node of this key in REAPABLE may go."""
+    """Return the due time in a key of REAPABLE."""
     due_ms: int = _DUE.unpack_from(key)[0]
     return due_ms
 
 
 def path_key(path: bytes) -> bytes:
-    """Return the key of what is counted for a path; no path begins as a hash does here."""
+    """Return a path's key in DESCENDANTS and UNCOUNTED. No path begins with `#`."""
     return path if len(path) <= _PATH_LENGTH_MAX else b"#" + _hash(path)
 
 

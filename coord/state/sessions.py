@@ -1,7 +1,7 @@
-"""The replicated sessions: who they are, how long they live, where they are attached.
+"""The replicated sessions, with their timeouts and attachments.
 
-A session's *attachment* counts how often it was attached, new or resumed. Every write names the
-attachment it was made under, so a connection that was overtaken by a newer one can do no more.
+A session's attachment starts at 1 and rises each time a client resumes the session. Every write
+names its attachment, so writes from an older connection are refused.
 """
 
 import hmac
@@ -18,9 +18,9 @@ from coord.wire.errors import SessionExpired
 
 PASSWORD_SIZE: Final = 16
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
-"""Of sessions that one replica knows alone, or did at first: see `coord.replica.local_sessions`."""
+"""The ids of sessions that began as local ones: see `coord.replica.local_sessions`."""
 BARRED: Final = (1 << 31) - 1
-"""An attachment that no connection has: the session is over, and nothing is written under it."""
+"""The attachment of a barred session: it is over, and its row stays to refuse late writes."""
 
 _SESSION_ID: Final = Struct(">q")
 _VALUE: Final = Struct(">Ii")
@@ -29,16 +29,15 @@ _VALUE: Final = Struct(">Ii")
 
 @frozen
 class SessionRecord:
-    """What is known of a session that lives."""
+    """One row of SESSIONS."""
 
     attachment: int
-    """How often it was attached, from 1."""
     timeout_ms: int
-    """How long it outlives the last sign of its client; negotiated."""
+    """As negotiated."""
 
 
 def password_of(password_key: bytes, session_id: int) -> bytes:
-    """Return what resumes a session; only who has the key can tell."""
+    """Return the password that resumes a session."""
     return hmac.digest(password_key, _SESSION_ID.pack(session_id), "sha256")[:PASSWORD_SIZE]
 
 
@@ -48,9 +47,9 @@ def path_in(row: bytes) -> bytes:
 
 
 class SessionTable:
-    """The table SESSIONS, and a copy of it in memory: every write looks into it.
+    """The table SESSIONS, with a copy in memory because every write checks it.
 
-    The copy is bounded as the sessions are: by the connections that the replicas admit.
+    The limits on connections bound the number of sessions, and so the size of the copy.
     """
 
     def __init__(self, tree: DataTree) -> None:
@@ -78,38 +77,38 @@ class SessionTable:
 
     @property
     def living_count(self) -> int:
-        """Number of those that are not barred."""
+        """The number of sessions that are not barred."""
         return len(self.attachments) - len(self._barred)
 
     def living(self) -> Iterator[int]:
-        """Go through the ids of those that are not barred."""
+        """Yield the ids of the sessions that are not barred."""
         return (session_id for session_id in self.attachments if session_id not in self._barred)
 
     def get(self, session_id: int) -> SessionRecord | None:
-        """Return a session, or None when it is closed, expired or never was."""
+        """Return a session, or None if it is closed, expired or unknown."""
         attachment = self.attachments.get(session_id)
         if attachment is None:
             return None
         return SessionRecord(attachment, self._timeouts_ms[session_id])
 
     def open(self, timeout_ms: int) -> int:
-        """Begin a session, attached for the first time; return its id."""
+        """Create a session and return its id."""
         self._tree.last_session += 1
         session_id = self._tree.last_session
         self._put(session_id, 1, timeout_ms)
         return session_id
 
     def adopt(self, session_id: int, timeout_ms: int) -> None:
-        """Take in a session that began elsewhere, with its id."""
+        """Add a session that already has an id."""
         self._put(session_id, 1, timeout_ms)
 
     def bar(self, session_id: int, timeout_ms: int) -> None:
-        """Refuse what is still written under a session that one replica knew, until it expires."""
+        """Refuse further writes of a local session, until its row expires."""
         self._barred.add(session_id)
         self._put(session_id, BARRED, timeout_ms)
 
     def resume(self, session_id: int, timeout_ms: int) -> int:
-        """Attach a session once more; return the attachment. Raises SessionExpired."""
+        """Return the session's next attachment; raises SessionExpired."""
         attachment = self.attachments.get(session_id)
         if attachment is None or attachment == BARRED:
             raise SessionExpired
@@ -117,19 +116,19 @@ class SessionTable:
         return attachment + 1
 
     def end(self, session_id: int) -> None:
-        """Forget a session that lives; its ephemeral nodes stay."""
+        """Remove a session. The caller deletes its ephemeral znodes."""
         del self.attachments[session_id]
         del self._timeouts_ms[session_id]
         self._barred.discard(session_id)
         self._tree.delete_row(Table.SESSIONS, rows.session_key(session_id))
 
     def ephemerals_left(self, session_id: int) -> Iterator[tuple[bytes, bytes]]:
-        """Go through the rows of a session's ephemeral nodes, in the same order at all replicas."""
+        """Yield a session's remaining rows of EPHEMERALS, in the same order on all replicas."""
         least = self.ending.get(session_id, b"")
         return self._tree.store.rows(Table.EPHEMERALS, rows.session_key(session_id), least)
 
     def swept(self, session_id: int, last: bytes | None) -> None:
-        """The ephemeral nodes of a session are deleted up to this key; None: all of them."""
+        """Record that a session's ephemeral znodes are deleted up to the key `last`; None: all."""
         was_ending = self.ending.pop(session_id, None) is not None
         if last is not None:
             self.ending[session_id] = last
@@ -138,7 +137,7 @@ class SessionTable:
             self._tree.delete_row(Table.ENDING, rows.session_key(session_id))
 
     def ephemeral_listing(self, session_id: int) -> Listing:
-        """Return the rows of a session's ephemeral nodes, which `path_in` reads, over time."""
+        """List a session's rows of EPHEMERALS, which `path_in` decodes."""
         return self._tree.store.row_listing(Table.EPHEMERALS, rows.session_key(session_id))
 
     def _put(self, session_id: int, attachment: int, timeout_ms: int) -> None:

@@ -1,26 +1,24 @@
-"""The znodes and rows of a replica, with the counts and the digest that are kept beside them.
+"""A replica's znodes and rows, with their counters and their digest.
 
-Theory. Every replica applies the same operations, so every replica holds the same bytes. The digest
-shows it: the sum of the checksums of all nodes and rows, kept as they change. Counters, the last
-zxid and that sum lie in one row, (META, "state"), written once for each entry of the log; the
-digest is the sum plus the checksum of this row.
+Every replica applies the same operations, so every replica holds the same bytes. Replicas verify
+that by comparing digests. The digest is the sum of the checksums of all znodes and rows, updated
+with each change. The row (META, "state") holds the counters and is written once for each entry.
 
-Whatever changes a node goes through here, so that these hold between two operations:
+Every change of a znode goes through `DataTree`, which keeps these invariants:
 
-1. Every node but the root has a parent; numChildren and cversion of the parent say so.
-2. EPHEMERALS lists each node with an owner, under its owner.
-3. REAPABLE lists each container and TTL node without children, under the time it may go.
-4. DESCENDANTS has, for each node but the root, how many descendants lie deeper than its children,
-   and no row where it is none: a tree of two levels has no rows and pays nothing. (These rows are
-   written by `save`, once for all operations of an entry.) Where the row (META, "depth") names a
-   depth, that holds down to there alone: else a create would cost a row for each of its ancestors.
-5. `sum` is the sum of the checksums of all nodes and of all rows but (META, "state").
+1. Every znode but the root has a parent, whose numChildren and cversion count it.
+2. EPHEMERALS lists each ephemeral znode under its owner.
+3. REAPABLE lists each childless container and TTL node under its due time.
+4. DESCENDANTS holds, for each znode but the root, the number of descendants below its children.
+   There is no row for 0, so a tree of two levels pays nothing. `save` writes these rows once for
+   each entry. If the row (META, "depth") exists, deeper znodes are not counted: a create would
+   otherwise cost a row for each ancestor.
+5. `sum` is the digest without the row (META, "state").
 
-While children are created and deleted one after the other below one parent, 1, 3, 4 and 5 wait: its
-record is written once for all of them, by `settle`, and so is what quotas count. Before anything
-else is read or changed, `settle` is called.
+A run of creates and deletes under one parent defers the update of that parent, and of quota usage.
+Invariants 1, 3, 4 and 5 hold again after `write_deferred`, which must precede any other access.
 
-Nothing is checked here: the operations did.
+The operations validate requests. This module checks nothing.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -38,13 +36,13 @@ from coord.state.store import Store, Table, UndoLog
 STATE_KEY: Final = b"state"
 DEPTH_KEY: Final = b"depth"
 COUNTED_DEPTH: Final = 16
-"""Down to this level the descendants of a node are counted as they come and go."""
+"""The deepest level whose znodes have a count in DESCENDANTS."""
 CONTAINER_IDLE_MS: Final = 300_000
-"""How long a container without any child so far may live, as in ZooKeeper 3.10."""
+"""The lifetime of a container that never had a child, as in ZooKeeper 3.10."""
 
 _STATE: Final = Struct(">qqqqqqQ")
 _COUNT: Final = Struct(">q")
-# Plain numbers: an attribute of an enumeration takes as long as a look into a dictionary.
+# Plain numbers: reading an enum member costs a dictionary lookup.
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 _TTL: Final = int(NodeKind.TTL)
 
@@ -69,7 +67,7 @@ class TreeState(NamedTuple):
 
 
 Savepoint = tuple[Store, UndoLog, tuple[int, ...], dict[bytes, int]]
-"""What undoes a multi: the store, the undo log over it, the counts, the changes of DESCENDANTS."""
+"""The real store, the undo log over it, the counters, and the unsaved changes of DESCENDANTS."""
 
 
 class DataTree:
@@ -77,8 +75,8 @@ class DataTree:
 
     __slots__ = (
         "_counted_depth",
-        "_deaths",
         "_deeper_changes",
+        "_deferred_deletes",
         "_grandchildren",
         "_grandparent",
         "_last_change",
@@ -86,6 +84,7 @@ class DataTree:
         "_parent_path",
         "_quota_lengths",
         "data_bytes",
+        "deferred",
         "digest",
         "ephemeral_count",
         "last_session",
@@ -94,7 +93,6 @@ class DataTree:
         "store",
         "sum",
         "time_ms",
-        "unsettled",
         "usage",
         "zxid",
     )
@@ -108,27 +106,25 @@ class DataTree:
     sum: int
     # As in `TreeState`.
     digest: int
-    """As of the last `save`: what two replicas that have applied the same entries must agree on."""
-    unsettled: int
-    """Births and deaths that the record of their parent does not count yet."""
+    """As of the last `save`."""
+    deferred: int
+    """The number of creates and deletes that their parent's record does not count yet."""
     quotas: set[bytes]
-    """The paths that have a quota; `coord.operations.quotas` keeps them, by `limit`."""
+    """The paths that have a quota. `coord.operations.quotas` maintains them through `limit`."""
     usage: dict[bytes, tuple[int, int]]
-    """Znodes and bytes that a quota knows of, by the znode that does not say so yet."""
+    """Unwritten quota usage: path of the `zookeeper_stats` znode -> (znodes, bytes)."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        # By grandparent: how many grandchildren this entry added to it. What that adds to the rows
-        # of it and its ancestors is written once for all operations of the entry, or before one
-        # is read.
+        # Unsaved changes of DESCENDANTS: grandparent -> grandchildren that this entry added.
         self._deeper_changes: dict[bytes, int] = {}
-        # How many more were added to the last of them: most often the next one is the same.
+        # The latest of these changes is kept apart, since the next one is mostly in the same place.
         self._grandparent = b""
         self._grandchildren = 0
-        self.unsettled = 0
-        self._deaths = 0  # of those
+        self.deferred = 0
+        self._deferred_deletes = 0  # the deletes among them
         self.quotas = set()
-        self._quota_lengths: list[int] = []  # of their paths, sorted
+        self._quota_lengths: list[int] = []  # the lengths of their paths, sorted
         self.usage = {}
         self._parent_path = b""
         self._parent = b""
@@ -148,8 +144,8 @@ class DataTree:
         self.digest = self.sum + rows.term_of(Table.META, STATE_KEY, self._state())
 
     def save(self) -> None:
-        """Write the state row: the last change of every entry."""
-        self.settle()
+        """Write all that is deferred, then the state row. Every entry ends with this."""
+        self.write_deferred()
         self._save_deeper()
         state = self._state()
         term = rows.term_of(Table.META, STATE_KEY, state)
@@ -157,7 +153,7 @@ class DataTree:
         self.store.put_row(Table.META, STATE_KEY, term.to_bytes(4, "big") + state)
 
     def _state(self) -> bytes:
-        packed = BytesWriter()  # as _STATE says, in a third of its time
+        packed = BytesWriter()  # the layout of _STATE, 3 times faster
         write_i64_be(packed, self.zxid)
         write_i64_be(packed, self.time_ms)
         write_i64_be(packed, self.last_session)
@@ -174,33 +170,34 @@ class DataTree:
         return self.store.get(path) if path.startswith(ROOT) else None
 
     def parent(self, path: bytes) -> bytes | None:
-        """Return the record of a node below which another is to be created or deleted, or None.
+        """Return a parent's record for a create or delete, or None.
 
-        It may not count the newest changes of its children yet.
+        The record may lack deferred changes of its children.
         """
-        if self.unsettled and path == self._parent_path:
+        if self.deferred and path == self._parent_path:
             return self._parent
-        if self.usage and path in self.usage:  # else it would change under the caller's hands
-            self.settle()
+        if self.usage and path in self.usage:  # or a later write of the usage makes it stale
+            self.write_deferred()
         return self.node(path)
 
     def child(self, path: bytes) -> bytes | None:
-        """Return the record of a node that is to be deleted, or None; before `parent` is asked."""
-        if (self.unsettled and path == self._parent_path) or (self.usage and path in self.usage):
-            self.settle()
+        """Return the record of a znode to delete, or None. Call this before `parent`."""
+        if (self.deferred and path == self._parent_path) or (self.usage and path in self.usage):
+            self.write_deferred()
         return self.node(path)
 
-    def births(self, path: bytes, record: bytes) -> int:
-        """Return how many children were ever created below a node, whose record `parent` gave."""
-        uncounted = self.unsettled - self._deaths if path == self._parent_path else 0
+    def creates_under(self, path: bytes, record: bytes) -> int:
+        """Return how many children a znode has ever had. `record` comes from `parent`."""
+        uncounted = self.deferred - self._deferred_deletes if path == self._parent_path else 0
         return znode.creates_of(record) + uncounted
 
     def create(
         self, path: bytes, parent: tuple[bytes, bytes], head: bytes, data: bytes, owner: int
     ) -> bytes:
-        """Create a node below `parent`, its path and record; return the new node's record.
+        """Create a znode and return its record.
 
-        `head` is made by `record.new_head`, `data` is a jute buffer, `owner` a session or 0.
+        `parent` is (path, record), `head` comes from `record.new_head`, `data` is a jute buffer,
+        and `owner` is a session id or 0.
         """
         zxid = self.zxid
         record = znode.new_record(path, head, data, zxid, self.time_ms, owner)
@@ -211,21 +208,21 @@ class DataTree:
         if head[0]:
             self._list(path, record)
         parent_path, old = parent
-        if not self.unsettled or parent_path != self._parent_path:
-            self._turn_to(parent_path, old)
-        self.unsettled += 1
+        if not self.deferred or parent_path != self._parent_path:
+            self._defer_for(parent_path, old)
+        self.deferred += 1
         self._last_change = zxid
         return record
 
-    def _turn_to(self, path: bytes, record: bytes) -> None:
-        """Begin to gather the changes of the children of another parent."""
-        self.settle()
+    def _defer_for(self, path: bytes, record: bytes) -> None:
+        """Start to defer the changes of another parent."""
+        self.write_deferred()
         self._parent_path, self._parent = path, record
         if record[KIND_AT] > _EPHEMERAL:
             self._unlist(path, record)
 
     def place(self, path: bytes, record: bytes) -> None:
-        """Create a node as it was elsewhere; the record of its parent counts it already."""
+        """Add a finished record, which its parent counts already."""
         self.store.add(path, record)
         self.node_count += 1
         self.data_bytes += len(path) + znode.data_length_of(record)
@@ -234,27 +231,27 @@ class DataTree:
             self._list(path, record)
         self._count_deeper(path[: last_slash(path)], 1)
 
-    def settle(self) -> None:
-        """Write what waits: what births and deaths change in their parent, what quotas count."""
-        if self.unsettled:
-            path, new, deaths = self._parent_path, self._parent, self._deaths
-            births = self.unsettled - deaths
-            self.unsettled = self._deaths = 0
-            if births:
-                new, moved = znode.with_children_created(new, path, self._last_change, births)
+    def write_deferred(self) -> None:
+        """Write the deferred update of the parent, and the quota usage."""
+        if self.deferred:
+            path, new, deletes = self._parent_path, self._parent, self._deferred_deletes
+            creates = self.deferred - deletes
+            self.deferred = self._deferred_deletes = 0
+            if creates:
+                new, moved = znode.with_children_created(new, path, self._last_change, creates)
                 self.sum += moved
-            if deaths:
-                new, moved = znode.with_children_deleted(new, path, self._last_change, deaths)
+            if deletes:
+                new, moved = znode.with_children_deleted(new, path, self._last_change, deletes)
                 self.sum += moved
                 if new[KIND_AT] > _EPHEMERAL:
                     self._list(path, new)
             self.store.put(path, new)
-            self._count_deeper(path, births - deaths)
+            self._count_deeper(path, creates - deletes)
         if self.usage:
             self._save_usage()
 
     def _save_usage(self) -> None:
-        """Let the znodes of quotas say what is used; nothing but their length tells of it."""
+        """Write the usage into the `zookeeper_stats` znodes, changing only their length."""
         for path, (nodes, size) in self.usage.items():
             old = self.store.get(path)
             if old is not None:
@@ -264,12 +261,12 @@ class DataTree:
         self.usage = {}
 
     def delete(self, path: bytes, record: bytes, parent: tuple[bytes, bytes]) -> None:
-        """Delete a node without children; `child` gave its record, and `parent` its parent's."""
+        """Delete a childless znode. The records come from `child` and `parent`."""
         parent_path, old = parent
-        if not self.unsettled or parent_path != self._parent_path:
-            self._turn_to(parent_path, old)
-        self.unsettled += 1
-        self._deaths += 1
+        if not self.deferred or parent_path != self._parent_path:
+            self._defer_for(parent_path, old)
+        self.deferred += 1
+        self._deferred_deletes += 1
         self._last_change = self.zxid
         self.store.delete(path)
         self.node_count -= 1
@@ -278,16 +275,16 @@ class DataTree:
         if record[KIND_AT]:
             self._unlist(path, record)
         if znode.creates_of(record) and not self._is_counted(path):
-            self.delete_row(Table.DESCENDANTS, rows.path_key(path))  # of when all levels had one
+            self.delete_row(Table.DESCENDANTS, rows.path_key(path))  # left from before level 8
 
     def set_data(self, path: bytes, old: bytes, data: bytes) -> bytes:
         """Replace the data of a node; return its Stat."""
         new, stat = znode.with_data(old, path, data, self.zxid, self.time_ms)
         self.store.put(path, new)
         self.sum += checksum_of(new) - checksum_of(old)
-        # Nothing but the data changed its length.
+        # Only the data changed its length.
         self.data_bytes += len(new) - len(old)
-        if old[KIND_AT] > _EPHEMERAL:  # its age counts from now on
+        if old[KIND_AT] > _EPHEMERAL:  # its age starts again
             self._unlist(path, old)
             self._list(path, new)
         return stat
@@ -299,12 +296,12 @@ class DataTree:
         return new[-STAT_SIZE:]
 
     def replace(self, path: bytes, old: bytes | None, new: bytes) -> None:
-        """Put a record where another was, or none: for what leaves all counts as they are."""
+        """Put a record and update the digest, but none of the counters."""
         self.store.put(path, new)
         self.sum += checksum_of(new) - (0 if old is None else checksum_of(old))
 
     def descendants(self, path: bytes, record: bytes) -> int | None:
-        """Return how many nodes lie below this one; None where it is too deep to keep count."""
+        """Return the number of descendants; None if the znode is too deep to have a count."""
         if path == ROOT:
             return self.node_count - 1
         children = znode.children_of(record)
@@ -314,7 +311,7 @@ class DataTree:
         return children + self._deeper(rows.path_key(path))
 
     def count_upper_levels(self) -> None:
-        """Keep the numbers of descendants down to COUNTED_DEPTH alone, from now on (rule 4)."""
+        """From now on, count descendants only down to COUNTED_DEPTH (invariant 4)."""
         self._save_deeper()
         self._counted_depth = COUNTED_DEPTH
         self.put_row(Table.META, DEPTH_KEY, bytes([COUNTED_DEPTH]))
@@ -333,7 +330,7 @@ class DataTree:
     # Quotas.
 
     def limit(self, path: bytes, is_limited: bool) -> None:  # noqa: FBT001 - an undo log calls it
-        """Note that a path has a quota, or has none any more."""
+        """Record whether a path has a quota."""
         if (path in self.quotas) == is_limited:
             return
         if is_limited:
@@ -349,7 +346,7 @@ class DataTree:
     def nearest_quota(self, path: bytes) -> bytes | None:
         """Return the deepest path at or above this one that has a quota.
 
-        Only ancestors of the length of such a path are looked at, so depth costs nothing.
+        It checks only ancestors whose length is that of a quota's path, so depth costs nothing.
         """
         lengths, end = self._quota_lengths, len(path)
         while shorter := bisect_right(lengths, end):
@@ -361,11 +358,11 @@ class DataTree:
             end = path.rfind(b"/", 0, length + 1)
         return None
 
-    # What a multi needs.
+    # Multi.
 
     def begin(self) -> Savepoint:
-        """Make all changes from now on revocable; the result is for `commit` or `roll_back`."""
-        assert not self.unsettled, "what was before a multi is not revoked"
+        """Start to record changes. Pass the result to `commit` or `roll_back`."""
+        assert not self.deferred, "what was before a multi is not revoked"
         assert not self.usage, "the same"
         self._enter_grandchildren()
         store = self.store
@@ -375,7 +372,7 @@ class DataTree:
         return store, log, counts, dict(self._deeper_changes)
 
     def commit(self, savepoint: Savepoint) -> None:
-        """Let the changes since `begin` stand."""
+        """Keep the changes since `begin`."""
         self.store = savepoint[0]
 
     def roll_back(self, savepoint: Savepoint) -> None:
@@ -383,7 +380,7 @@ class DataTree:
         self.store, log, counts, self._deeper_changes = savepoint
         log.roll_back()
         self.usage = {}
-        self._grandchildren = self.unsettled = self._deaths = 0
+        self._grandchildren = self.deferred = self._deferred_deletes = 0
         self.node_count, self.ephemeral_count, self.data_bytes, self.sum = counts
 
     # Rows.
@@ -408,7 +405,7 @@ class DataTree:
             self.sum -= checksum_of(old)
 
     def _list(self, path: bytes, record: bytes) -> None:
-        """Enter a node that something may end: its owner's session or its age."""
+        """Index an ephemeral znode in EPHEMERALS, a childless container or TTL node in REAPABLE."""
         if record[KIND_AT] == _EPHEMERAL:
             self.put_row(Table.EPHEMERALS, rows.ephemeral_key(znode.owner_of(record), path), path)
             self.ephemeral_count += 1
@@ -416,7 +413,7 @@ class DataTree:
             self.put_row(Table.REAPABLE, rows.reapable_key(due_of(record), path), path)
 
     def _unlist(self, path: bytes, record: bytes) -> None:
-        """Strike out what `_list` entered for this record, if it did."""
+        """Undo `_list` for this record."""
         if record[KIND_AT] == _EPHEMERAL:
             self.delete_row(Table.EPHEMERALS, rows.ephemeral_key(znode.owner_of(record), path))
             self.ephemeral_count -= 1
@@ -424,10 +421,10 @@ class DataTree:
             self.delete_row(Table.REAPABLE, rows.reapable_key(due_of(record), path))
 
     def _count_deeper(self, parent: bytes, by: int) -> None:
-        """Note that a node below this parent came or went."""
+        """Record that the number of a parent's children changed."""
         cut = last_slash(parent)
         if cut <= 0:
-            return  # the root is the grandparent, which is not counted, or there is none
+            return  # no grandparent, or the root, which has no count
         if cut != len(self._grandparent) or not parent.startswith(self._grandparent):
             self._enter_grandchildren()
             self._grandparent = parent[:cut]
@@ -440,7 +437,7 @@ class DataTree:
             self._grandchildren = 0
 
     def _save_deeper(self) -> None:
-        """Write what the entry added so far to the counts of far descendants."""
+        """Write the unsaved changes of DESCENDANTS."""
         self._enter_grandchildren()
         if not self._deeper_changes:
             return
@@ -454,9 +451,10 @@ class DataTree:
         self._deeper_changes = {}
 
     def _with_ancestors(self, changes: dict[bytes, int]) -> dict[bytes, int]:
-        """Add to each change what came and went deeper: from below up, so each is added once.
+        """Add each change to all its ancestors.
 
-        For one entry may have a thousand new znodes, each in the one before.
+        It sums from the bottom up and visits each path once: an entry may create a chain of 1,000
+        nested znodes.
         """
         summed = dict(changes)
         for path in changes:
@@ -482,15 +480,15 @@ def counts_in(row: bytes) -> TreeState:
 
 
 def due_of(record: bytes) -> int:
-    """Return from when on a container or TTL node without children may go."""
+    """Return the time from which a childless container or TTL node is due."""
     if record[KIND_AT] == _TTL:
         return znode.stat_of(record).mtime + znode.ttl_of(record)
-    # A container that had children may go at once, one that never had waits for its first.
+    # A container that had children is due at once. A new one waits for its first child.
     return 0 if znode.creates_of(record) else znode.stat_of(record).mtime + CONTAINER_IDLE_MS
 
 
 def recompute_digest(store: Store) -> int:
-    """Return the digest of all that is in a store, the slow way: for checks and tests."""
+    """Compute the digest by reading the whole store: for checks and tests."""
     total = 0
     paths = [ROOT] if store.get(ROOT) is not None else []
     while paths:

@@ -1,15 +1,15 @@
-"""Who waits for which path on this replica; local, never replicated.
+"""The watches of one replica's clients. They are never replicated.
 
 Rules (the first four are ZooKeeper's)
 
-1. A watch belongs to a watcher, which is one connection, and dies with it.
-2. One trigger gives a watcher one event, however many of the groups that hear it hold the watcher.
-3. Data and child watches are consumed by a trigger, delivered or not; the others stay.
-4. A deletion triggers data and child watches alike; a recursive watch hears of no child list.
-5. All watches of one watcher have a budget in bytes: nothing a client sends grows for ever. The
-   budget of all watchers together is that of `coord.replica.memory`.
-6. A watcher that is dropped hears nothing from then on. Its watches are swept out slice by slice,
-   at least as fast as new ones come.
+1. A watch belongs to a watcher, which is one connection, and ends with it.
+2. One trigger gives a watcher one event, even if several of the returned groups contain it.
+3. A trigger consumes data and child watches, whether or not the event is delivered. Other watches
+   stay.
+4. A delete triggers data and child watches. A recursive watch gets no NodeChildrenChanged.
+5. Each watcher has a budget in bytes. `coord.replica.memory` limits all watchers together.
+6. A dropped watcher gets no more events. Its watches are swept out in slices, at least as fast as
+   new ones come.
 """
 
 from collections import deque
@@ -35,10 +35,10 @@ _ONE_SHOT: Final = int(WatchKind.DATA | WatchKind.CHILDREN)
 _RECURSIVE: Final = int(WatchKind.RECURSIVE)
 _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 _BELOW: Final = 0
-"""In the place of an event on a path: any event below it."""
+"""A pseudo event type: any event below the path."""
 
-# Which watches an event reaches on its own path.
-_HEARD_BY: Final = {
+# The kinds of watches that each event triggers on its own path.
+_TRIGGERED_BY: Final = {
     _BELOW: _RECURSIVE,
     int(EventType.NODE_CREATED): int(WatchKind.DATA | WatchKind.PERSISTENT | WatchKind.RECURSIVE),
     int(EventType.NODE_DELETED): int(
@@ -61,17 +61,17 @@ _NAMED_BY: Final = {
 }
 
 WATCH_BYTES: Final = 160
-"""What a watch costs besides its path: two entries of dictionaries, and an object for the path."""
+"""The cost of a watch besides its path: two dictionary entries and a bytes object."""
 BUDGET_BYTES: Final = 64 << 20
 """Room for 250,000 watched paths of 100 bytes."""
 SWEEP_BYTES: Final = 256 << 10
-"""Of dropped watches, so much is swept out in one slice: a millisecond or two."""
+"""One slice sweeps this much of the dropped watches, in 1 to 2 ms."""
 _AT_ONCE_BYTES: Final = 4 << 10
-"""A watcher with no more is swept out when it is dropped."""
+"""`drop` sweeps a watcher of up to this size at once."""
 FEW_WATCHERS: Final = 8
-"""More watchers of one path are looked up once, and then remembered as a group."""
+"""For a path with more watchers, the table caches the groups that events trigger."""
 _SHARDS: Final = 1024
-"""A dictionary stands still whenever it grows: one of all paths would for a third of a second."""
+"""A dictionary blocks while it resizes. A single one for all paths would block for 0.3 s."""
 _SLASH: Final = ord("/")
 
 Key = TypeVar("Key")
@@ -79,7 +79,7 @@ Value = TypeVar("Value")
 
 
 def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
-    """Return a copy of a dictionary that has lost most of its entries: it keeps their room."""
+    """Copy a dictionary that has lost most of its entries, since it never shrinks by itself."""
     count = len(entries)
     if count % 16 == 15 and entries.__sizeof__() > 1000 + 100 * count:  # that call is slow
         return dict(entries)
@@ -87,10 +87,10 @@ def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
 
 
 class _PathIndex:
-    """The numbers of the watchers of each path, in the order in which they came.
+    """Path -> the numbers of its watchers, oldest first.
 
-    Most paths have one watcher, which takes no dictionary of its own. The garbage collector does
-    not look into dictionaries that hold only numbers and bytes.
+    Most paths have one watcher, stored without a dictionary. Numbers are used because the garbage
+    collector skips dictionaries that hold only numbers and bytes.
     """
 
     def __init__(self) -> None:
@@ -122,18 +122,18 @@ class _PathIndex:
 
 
 class _Watches:
-    """Those of one watcher."""
+    """The watches of one watcher."""
 
     def __init__(self, watcher: Hashable, number: int) -> None:
         self.watcher = watcher
         self.number = number
         self.kinds: dict[bytes, int] = {}
-        """By path, as a set of `WatchKind`."""
+        """Path -> the bits of `WatchKind`."""
         self.spent_bytes = 0
 
 
 class WatcherGroup:
-    """Who hears an event by the watches on one path, in the order in which they came."""
+    """The watchers of one path that an event triggers, oldest first."""
 
     __slots__ = ("is_large", "watchers")
 
@@ -144,7 +144,7 @@ class WatcherGroup:
 
 
 def _cost(path: bytes, kinds: int) -> int:
-    """Return what watches on one path count for; a recursive one stands in two indexes."""
+    """Return the bytes that watches on one path cost. A recursive watch is in two indexes."""
     return len(path) + (WATCH_BYTES * 3 // 2 if kinds & _RECURSIVE else WATCH_BYTES)
 
 
@@ -153,9 +153,9 @@ class WatchTable:
 
     def __init__(self, budget_bytes: int = BUDGET_BYTES) -> None:
         self.count = 0
-        """How many pairs of a path and a watcher there are."""
+        """The number of (path, watcher) pairs."""
         self.spent_bytes = 0
-        """What they count for."""
+        """Their cost."""
         self.few_watchers = FEW_WATCHERS
         self._budget_bytes = budget_bytes
         self._by_watcher: dict[Hashable, _Watches] = {}
@@ -167,7 +167,7 @@ class WatchTable:
         """How many recursive watches are on paths of each length."""
         self._dropped: deque[_Watches] = deque()
         self._groups: dict[bytes, dict[int, WatcherGroup]] = {}
-        """By path and event, where there are many watchers; until a watch there changes."""
+        """Cached groups, by path and event. A change of a path's watches removes its groups."""
 
     @property
     def path_count(self) -> int:
@@ -185,7 +185,7 @@ class WatchTable:
         return bool(self._dropped)
 
     def by_path(self) -> Iterator[tuple[bytes, tuple[Hashable, ...]]]:
-        """Go through the watched paths and their watchers; the table may change meanwhile."""
+        """Yield each watched path with its watchers. The table may change between steps."""
         for place in range(_SHARDS):
             for path in list(self._all.shards[place]):
                 here = self._all.shards[place].get(path, 0)
@@ -199,12 +199,12 @@ class WatchTable:
         return () if own is None else tuple(own.kinds)
 
     def bytes_of(self, watcher: Hashable) -> int:
-        """Return what the watches of one connection count for."""
+        """Return the cost of one connection's watches."""
         own = self._by_watcher.get(watcher)
         return 0 if own is None else own.spent_bytes
 
     def add(self, watcher: Hashable, path: bytes, watch: int) -> None:
-        """Set a watch; again is as good as once. Raises QuotaExceeded over the budget."""
+        """Set a watch, unless it exists. Raises QuotaExceeded over the budget."""
         own = self._by_watcher.get(watcher)
         if own is None:
             self._numbered += 1
@@ -259,7 +259,7 @@ class WatchTable:
             self.sweep(own.spent_bytes)
 
     def sweep(self, size: int = SWEEP_BYTES) -> None:
-        """Free so many bytes of the watches of dropped watchers."""
+        """Free `size` bytes of the dropped watchers' watches."""
         while size > 0 and self._dropped:
             own = self._dropped[0]
             path, kinds = own.kinds.popitem()
@@ -269,9 +269,9 @@ class WatchTable:
                 self._dropped.popleft()
 
     def trigger(self, event: int, path: bytes) -> list[WatcherGroup]:
-        """Return who is to be told of this event, and consume one-shot watches.
+        """Return the watchers that get this event, and consume one-shot watches.
 
-        Many watchers of a path are the same object each time, while no watch there changes.
+        A large group is the same object each time, until a watch on its path changes.
         """
         groups: list[WatcherGroup] = []
         here = self._all.shards[hash(path) % _SHARDS].get(path)
@@ -288,7 +288,7 @@ class WatchTable:
     def _hear(
         self, event: int, path: bytes, here: int | dict[int, None], groups: list[WatcherGroup]
     ) -> None:
-        """Add the group of those watchers of a path that hear an event, unless it is empty."""
+        """Append the group of a path's watchers that the event triggers, unless it is empty."""
         known = self._groups.get(path) if self._groups else None
         group = None if known is None else known.get(event)
         if group is None:
@@ -299,7 +299,7 @@ class WatchTable:
                 self._groups.setdefault(path, {})[event] = group  # until a watch is consumed
             for number in numbers:
                 own = self._by_number.get(number)
-                if own is not None and (heard := own.kinds[path] & _HEARD_BY[event]):
+                if own is not None and (heard := own.kinds[path] & _TRIGGERED_BY[event]):
                     group.watchers.append(own.watcher)
                     if heard & _ONE_SHOT:
                         self._take_away(own, path, heard & _ONE_SHOT)
@@ -309,7 +309,7 @@ class WatchTable:
     def _lengths_above(self, path: bytes) -> list[int]:
         """Return the lengths of the ancestors that may have a recursive watch, longest first.
 
-        It goes through the lengths that are watched or through the ancestors, whichever are fewer.
+        It scans the watched lengths or the ancestors, whichever are fewer.
         """
         watched = self._recursive_lengths
         if len(watched) <= path.count(b"/"):
@@ -349,7 +349,7 @@ class WatchTable:
             del self._by_number[own.number]
 
     def _unlist(self, number: int, path: bytes, kinds: int, left: int) -> None:
-        """Take a watcher out of the indexes that it is no longer to be found by."""
+        """Remove a watcher from the indexes that the kinds in `left` do not need."""
         if not left:
             self._all.remove(path, number)
         if kinds & ~left & _RECURSIVE:

@@ -1,7 +1,7 @@
-"""Where something is reached: a host and a port, as people write them.
+"""A host and a port, as people write them.
 
-Whatever reads an address from a person reads it here. So a slip is refused with its cause, and
-never handed to a resolver, which would answer with a codec's complaint or find another host.
+Every address that a person types is parsed here. A typo is refused with its cause and never reaches
+a resolver, which would raise a codec error or find another host.
 """
 
 import ipaddress
@@ -11,13 +11,13 @@ from typing import Final
 from coord.frozen import frozen
 
 HOST_LENGTH_MAX: Final = 253
-"""Of any name in the DNS."""
+"""The DNS's limit."""
 PORT_LENGTH_MAX: Final = 9
-"""Zeros before it included."""
+"""Including leading zeros."""
 SHOWN_MAX: Final = 80
-"""Characters of a refused text that are repeated."""
+"""An error repeats at most this many characters of the text."""
 IN_SHORT: Final = frozenset({"0", "127.1"})
-"""What people type for 0.0.0.0 and 127.0.0.1. Others, as 10.0.1 for 10.0.0.1, are slips."""
+"""Common short forms of 0.0.0.0 and 127.0.0.1. Others, such as 10.0.1, are typos."""
 
 
 @frozen
@@ -31,10 +31,10 @@ class Address:
 
     @classmethod
     def parse(cls, text: object, port: int | None = None) -> "Address":
-        """Read "host:port"; raises ValueError that says what is wrong.
+        """Parse "host:port"; raises a ValueError that says what is wrong.
 
-        port: the one that is meant where none is written; None: it must be. Then what stands behind
-            the last colon is the port, and an IPv6 address needs no brackets.
+        `port` is the default. Without a default, the text must end with a port, and an IPv6 address
+        needs no brackets.
         """
         if not isinstance(text, str):
             raise ValueError(f'{text!r} is not an address: write "host:port"')  # noqa: TRY004
@@ -52,7 +52,7 @@ class Address:
 
     @property
     def ip(self) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-        """The IP address, where the host is one and no name."""
+        """The host as an IP address; None if it is a name."""
         try:
             return ipaddress.ip_address(self.host)
         except ValueError:
@@ -60,7 +60,7 @@ class Address:
 
     @property
     def is_wildcard(self) -> bool:
-        """Whether it stands for all addresses of a host: one can listen there, but not call."""
+        """Whether the host is 0.0.0.0 or ::, which a server can listen on but nobody can dial."""
         return self.ip is not None and self.ip.is_unspecified
 
 
@@ -85,7 +85,7 @@ def _parts(text: str, *, needs_port: bool) -> tuple[str, str]:
         host, colon, port = text.rpartition(":") if ":" in text else (text, "", "")
         if ":" in host and not (needs_port and _is_ipv6(host)):
             in_brackets = any(_is_ipv6(each) for each in (host, text))
-            way = 'an IPv6 address stands in brackets, as "[::1]:2181"'
+            way = 'an IPv6 address needs brackets, as in "[::1]:2181"'
             raise _refusal(text, way if in_brackets else 'write "host:port", with one port')
     if needs_port and not port:
         raise _refusal(text, 'write "host:port"')
@@ -95,24 +95,24 @@ def _parts(text: str, *, needs_port: bool) -> tuple[str, str]:
 def _port(text: str, written: str) -> int:
     is_number = written.isascii() and written.isdecimal() and len(written) <= PORT_LENGTH_MAX
     if not is_number or not 0 < int(written) < 65536:
-        raise _refusal(text, f"{_shown(written)} is no port, which is a number from 1 to 65535")
+        raise _refusal(text, f"{_shown(written)} is not a port: write a number from 1 to 65535")
     return int(written)
 
 
 def _host_fault(host: str) -> str:
-    """What is wrong with a host; "" when a resolver may be asked for it."""
+    """Say what is wrong with a host; "" if it may go to a resolver."""
     if ":" in host:
-        return "" if _is_ipv6(host) else f"{_shown(host)} is no IPv6 address"
+        return "" if _is_ipv6(host) else f"{_shown(host)} is not an IPv6 address"
     if not host:
         return "it names no host"
     for char in host:
-        if not _may_stand(char):
-            return f"{char!r} cannot stand in the name of a host"
+        if not _is_host_character(char):
+            return f"{char!r} is not allowed in a host name"
     if host.strip("0123456789.") == "" and host not in IN_SHORT:
         try:
             ipaddress.IPv4Address(host)
         except ValueError:
-            return f"{_shown(host)} is no IPv4 address: four numbers from 0 to 255"
+            return f"{_shown(host)} is not an IPv4 address: four numbers from 0 to 255"
     try:
         length = len(host.encode("idna"))
     except UnicodeError:
@@ -120,8 +120,8 @@ def _host_fault(host: str) -> str:
     return "" if length <= HOST_LENGTH_MAX else f"a name has at most {HOST_LENGTH_MAX} letters"
 
 
-def _may_stand(char: str) -> bool:
-    """Letters of any language, but digits of one: others look like them and mean nothing here."""
+def _is_host_character(char: str) -> bool:
+    """Allow letters of any script, but only ASCII digits: other digits only look like them."""
     if char.isascii():
         return char.isalnum() or char in "-_."
     return unicodedata.category(char)[0] in "LM"

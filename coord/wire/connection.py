@@ -1,8 +1,8 @@
-"""A connection between a client and a server, as its two ends see it: bytes in, events out.
+"""Both ends of a connection between a client and a server, without I/O: bytes in, events out.
 
-Each end is a machine of four states, whose table stands beside it. What is not in the table is a
-mistake of the caller and raises StateError; what the peer does wrong is a FrameError, and then the
-connection is over. Nothing here reads or writes a socket.
+Each end is a machine with four states and a table of transitions. A step that the table lacks is
+the caller's mistake and raises StateError. A mistake of the peer raises FrameError and ends the
+connection.
 
 Source: org/apache/zookeeper/server/NIOServerCnxn.java, ZooKeeperServer.java
 (processConnectRequest), ClientCnxn.java, ClientCnxnSocket.java.
@@ -25,14 +25,14 @@ COMMANDS: Final = frozenset(
     b"conf cons crst dirs dump envi gtmk hash isro "
     b"mntr ruok srst srvr stat stmk tell wchc wchp wchs".split()
 )
-"""The four-letter words: as lengths all of them are far over the limit of a frame."""
+"""The four-letter words. Read as a length, each is far over the limit of a frame."""
 
 GREETING_BYTES_MAX: Final = 1024
-"""Limit of a ConnectRequest, which is of 45 bytes: whoever sends it has shown no session yet."""
+"""The limit for a ConnectRequest, which has 45 bytes. Its sender has no session yet."""
 
 KEPT_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
-"""Limit of what is kept while a session is being attached; a driver that stops reading then never
-comes near."""
+"""The limit for bytes that arrive while a session is being attached. A driver that stops reading
+during that time stays far below it."""
 
 PASSWORD_BYTES: Final = 16
 """Length of a session's password."""
@@ -44,11 +44,11 @@ Record = TypeVar("Record")
 
 
 class StateError(Exception):
-    """The caller asked for what cannot be in the state the connection is in."""
+    """The call is not allowed in the connection's current state."""
 
 
 class ServerState(enum.Enum):
-    """How far a connection has come, at the server."""
+    """The states of the server's end."""
 
     GREETING = "a command or a ConnectRequest must come first"
     ATTACHING = "the server is looking for the session, or making it"
@@ -57,7 +57,7 @@ class ServerState(enum.Enum):
 
 
 class ServerStep(enum.Enum):
-    """What moves a connection on, at the server."""
+    """The causes of a transition at the server's end."""
 
     COMMAND = "a four-letter word arrived"
     CONNECT = "a ConnectRequest arrived"
@@ -90,12 +90,12 @@ ServerEvent = Command | ConnectRequest | bytes
 
 
 class ServerConnection:
-    """The server's end. Give it all that arrives and close the connection on a FrameError.
+    """The server's end. Pass all bytes to `receive`, and close the connection on a FrameError.
 
-    `receive` returns a Command, or a ConnectRequest. After the latter answer with `accept` or with
-    `refuse`, and do not read from the socket until then; after `accept` call `receive(b"")` once,
-    for clients send requests before they are accepted. From then on it returns whole requests as
-    bytes: the xid at offset 0, the op code at 4, the body from 8.
+    `receive` first returns a Command or a ConnectRequest. Answer a ConnectRequest with `accept` or
+    `refuse`, and do not read from the socket until then. After `accept`, call `receive(b"")` once,
+    because clients send requests early. From then on `receive` returns whole requests as bytes: the
+    xid at offset 0, the op code at 4, the body from 8.
     """
 
     __slots__ = ("_frames", "_has_read_only", "_kept", "_state")
@@ -108,32 +108,32 @@ class ServerConnection:
 
     @property
     def state(self) -> ServerState:
-        """How far the connection has come."""
+        """The current state."""
         return self._state
 
     @property
     def kept_bytes(self) -> int:
-        """What has come and cannot be looked at before the session is there."""
+        """The bytes that wait until the session is attached."""
         return len(self._kept)
 
     @property
     def unfinished_bytes(self) -> int:
-        """What has come of a request that is not whole."""
+        """The bytes received of an incomplete request."""
         return self._frames.held_bytes
 
     @property
     def wanted_bytes(self) -> int:
-        """How long that request will be; 0: there is none."""
+        """The full size of the incomplete request; 0 if there is none."""
         return self._frames.wanted_bytes
 
     def let_go(self) -> None:
-        """The connection is over: keep nothing of what has come."""
+        """Close this end and free its buffers."""
         self._state = ServerState.CLOSED
         self._kept = bytearray()
         self._frames.drop()
 
     def receive(self, data: bytes) -> Sequence[ServerEvent]:
-        """Take what arrived; return what is whole now, in order."""
+        """Take the bytes that arrived; return the complete events, in order."""
         if self._state is ServerState.OPEN and not self._kept:
             try:
                 return self._frames.feed(data)
@@ -152,7 +152,7 @@ class ServerConnection:
     def accept(self, response: ConnectResponse) -> bytes:
         """Return the frame that gives the client its session.
 
-        Its last byte is there if, and only if, the request had it: old clients know of none.
+        It ends with the read-only byte only if the request did: old clients do not know that byte.
         """
         self._go(ServerStep.ACCEPT)
         return self._response(response)
@@ -169,7 +169,7 @@ class ServerConnection:
         if self._state is ServerState.GREETING:
             return self._greeting()
         if len(self._kept) > KEPT_BYTES_MAX:
-            raise FrameError(f"over {KEPT_BYTES_MAX} bytes before its session was there")
+            raise FrameError(f"over {KEPT_BYTES_MAX} bytes before its session was attached")
         return []
 
     def _greeting(self) -> Sequence[ServerEvent]:
@@ -181,7 +181,7 @@ class ServerConnection:
             return [Command(word.decode())]
         end = 4 + int.from_bytes(word)
         if end - 4 > GREETING_BYTES_MAX:
-            raise FrameError(_stranger(self._kept))
+            raise FrameError(_wrong_protocol(self._kept))
         if len(self._kept) < end:
             return []
         body = bytes(self._kept[4:end])
@@ -204,8 +204,8 @@ class ServerConnection:
             self._kept = bytearray()
 
 
-def _stranger(beginning: bytearray) -> str:
-    """Say what somebody speaks who begins with neither a command nor a ConnectRequest."""
+def _wrong_protocol(beginning: bytearray) -> str:
+    """Name the protocol of a peer that sent neither a command nor a ConnectRequest."""
     if beginning.startswith(b"\x16\x03"):
         return "it speaks TLS, and this port does not"
     if beginning.startswith((b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI")):
@@ -214,7 +214,7 @@ def _stranger(beginning: bytearray) -> str:
 
 
 class ClientState(enum.Enum):
-    """How far a connection has come, at the client."""
+    """The states of the client's end."""
 
     NEW = "nothing was sent"
     GREETING = "the ConnectRequest was sent; requests may follow it at once"
@@ -223,7 +223,7 @@ class ClientState(enum.Enum):
 
 
 class ClientStep(enum.Enum):
-    """What moves a connection on, at the client."""
+    """The causes of a transition at the client's end."""
 
     CONNECT = "the client sends its ConnectRequest"
     SEND = "the client sends a request"
@@ -249,7 +249,7 @@ class Reply:
     """What the server answers to one request."""
 
     xid: int
-    """That of the request, or one of `Xid`."""
+    """The request's xid, or one of `Xid`."""
     zxid: int
     """The last zxid the server had applied."""
     error: int
@@ -260,10 +260,11 @@ class Reply:
 
 @frozen
 class Notification:
-    """What the server tells because of a watch."""
+    """A watch event."""
 
     zxid: int
-    """That of the change; -1 from ZooKeeper up to 3.8, and when a watch was set too late."""
+    """The change's zxid; -1 from ZooKeeper up to 3.8, and for an event missed while
+    disconnected."""
     event: WatcherEvent
     """What happened, and where."""
 
@@ -273,10 +274,10 @@ ClientEvent = ConnectResponse | Reply | Notification
 
 
 class ClientConnection:
-    """The client's end. Send what `connect_frame` returns, then give it all that arrives.
+    """The client's end. Send `connect_frame`'s result, then pass all bytes to `receive`.
 
-    The first thing `receive` returns is a ConnectResponse; one whose timeout is 0 or less means
-    that there is no such session, and nothing comes after it.
+    `receive` first returns a ConnectResponse. A timeout of 0 or less in it means that the session
+    does not exist, and nothing follows.
     """
 
     __slots__ = ("_frames", "_state")
@@ -287,7 +288,7 @@ class ClientConnection:
 
     @property
     def state(self) -> ClientState:
-        """How far the connection has come."""
+        """The current state."""
         return self._state
 
     def connect_frame(self, request: ConnectRequest) -> bytes:
@@ -298,10 +299,10 @@ class ClientConnection:
     def encode_request(self, xid: int, opcode: int, record: object | None = None) -> bytes:
         """Return the frame of a request.
 
-        Raise EncodeError for a record that cannot be sent, as one over the limit: a server would
-        close the connection over it.
+        Raises EncodeError for a record that cannot be sent, such as one over the limit, at which a
+        server would close the connection.
         """
-        if self._state is not ClientState.OPEN:  # as it nearly always is, and stays
+        if self._state is not ClientState.OPEN:  # OPEN stays OPEN: skip the table
             self._go(ClientStep.SEND)
         body = b"" if record is None else jute.encode(record)
         length = _REQUEST_HEADER_BYTES + len(body)
@@ -315,7 +316,7 @@ class ClientConnection:
         return frame.getvalue()
 
     def receive(self, data: bytes) -> list[ClientEvent]:
-        """Take what arrived; return what is whole now, in order."""
+        """Take the bytes that arrived; return the complete events, in order."""
         if self._state is ClientState.CLOSED:
             return []
         try:

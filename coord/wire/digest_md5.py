@@ -18,13 +18,13 @@ from coord.lazy import lazy_pattern
 REALM: Final = b"zk-sasl-md5"
 SERVICE: Final = b"zookeeper/" + REALM
 BY_CLIENT: Final = b"AUTHENTICATE:"
-"""Whose proof it is."""
+"""The prefixes that tell the client's proof from the server's."""
 BY_SERVER: Final = b":"
 _DIRECTIVE: Final = lazy_pattern(rb'\s*([\w-]+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^",\s]*))\s*(?:,|$)')
 
 
 def directives(token: bytes) -> dict[bytes, bytes]:
-    """Read name=value, …; raises ValueError where it is something else."""
+    """Parse `name=value, …`; raises ValueError."""
     found: dict[bytes, bytes] = {}
     at = 0
     while at < len(token):
@@ -38,9 +38,9 @@ def directives(token: bytes) -> dict[bytes, bytes]:
 
 
 def answer(user: str, password: str, challenge: bytes, cnonce: bytes) -> tuple[bytes, bytes]:
-    """Return what a client answers, and what the server must answer to that.
+    """Return the client's response, and the answer that it expects from the server.
 
-    `cnonce`: a word that was never used before. Raises ValueError for what is no challenge.
+    `cnonce` must be new each time. Raises ValueError for an invalid challenge.
     """
     asked = directives(challenge)
     if asked.get(b"realm") != REALM or not asked.get(b"nonce"):
@@ -64,13 +64,13 @@ def secrets_of(name: str, password: str) -> list[bytes]:
     """Return the hash of name and password, for each encoding that a client may use."""
     text = f"{name}:{REALM.decode()}:{password}"
     made = [md5(text.encode(), usedforsecurity=False).digest()]
-    if not text.isascii():  # then Java's clients take Latin-1 if it has all the characters
+    if not text.isascii():  # Java's clients use Latin-1 if it has all the characters
         made.append(md5(text.encode("latin-1", "replace"), usedforsecurity=False).digest())
     return made
 
 
 def proof(secret: bytes, given: Mapping[bytes, bytes], who: bytes) -> bytes:
-    """Return what proves that one knows the secret: `who` differs for client and server."""
+    """Return the proof of knowing the secret. `who` is BY_CLIENT or BY_SERVER."""
     session = [secret, given[b"nonce"], given.get(b"cnonce", b"")]
     if b"authzid" in given:
         session.append(given[b"authzid"])

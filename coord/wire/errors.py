@@ -1,7 +1,7 @@
-"""What can go wrong, as ZooKeeper numbers it: one class for each code.
+"""ZooKeeper's errors: one class for each code.
 
-A reply carries the code only. Source: org/apache/zookeeper/KeeperException.java. No code may be
-added: old clients fail on codes they do not know.
+A reply carries only the code. Add no code: old clients fail on codes that they do not know. Source:
+org/apache/zookeeper/KeeperException.java.
 """
 
 # ruff: noqa: N818  (the classes bear ZooKeeper's names)
@@ -10,12 +10,12 @@ from typing import ClassVar, Final
 
 
 class ZooKeeperError(Exception):
-    """A request failed, and this is the reason its client is told."""
+    """A request failed. The subclass says why."""
 
     code: ClassVar[int]
     """The number on the wire."""
     reason = ""
-    """At the client: what it can tell of the cause, beyond the code."""
+    """What the client library knows about the cause, beyond the code."""
 
     def __str__(self) -> str:
         return ": ".join(filter(None, (super().__str__(), self.reason)))
@@ -64,7 +64,7 @@ class OperationTimeout(ZooKeeperError):
 
 
 class BadArguments(ZooKeeperError):
-    """A path, a flag or a time to live that cannot be."""
+    """An invalid path, flag or time to live."""
 
     code = -8
 
@@ -76,7 +76,7 @@ class UnknownSession(ZooKeeperError):
 
 
 class NewConfigNoQuorum(ZooKeeperError):
-    """Reconfiguration: no quorum of the new configuration is in step."""
+    """Reconfiguration: no quorum of the new configuration has caught up."""
 
     code = -13
 
@@ -106,7 +106,7 @@ class NoAuth(ZooKeeperError):
 
 
 class BadVersion(ZooKeeperError):
-    """The znode has another version than the one demanded."""
+    """The znode's version is not the expected one."""
 
     code = -103
 
@@ -142,7 +142,7 @@ class InvalidCallback(ZooKeeperError):
 
 
 class InvalidAcl(ZooKeeperError):
-    """The ACL is empty, or names a scheme or an id that cannot be."""
+    """The ACL is empty, or has an invalid scheme or id."""
 
     code = -114
 
@@ -190,7 +190,7 @@ class ReconfigDisabled(ZooKeeperError):
 
 
 class SessionClosedRequireSaslAuth(ZooKeeperError):
-    """The server demands an authentication that did not come; then the connection is closed."""
+    """The client did not authenticate as the server requires; the connection is closed."""
 
     code = -124
 
@@ -202,8 +202,10 @@ class QuotaExceeded(ZooKeeperError):
 
 
 DISK_FULL_ZXID: Final = 0
-"""The zxid of a reply with QuotaExceeded when no quota is the reason. Clients pass over this zxid.
-A body would not do: ClickHouse ends its session at one that follows an error."""
+"""The zxid of a QuotaExceeded reply whose cause is a full disk. Clients ignore this zxid.
+
+A body cannot carry the cause: ClickHouse ends its session if a body follows an error.
+"""
 
 
 class ThrottledOp(ZooKeeperError):
@@ -217,7 +219,7 @@ ERRORS: dict[int, type[ZooKeeperError]] = {cls.code: cls for cls in ZooKeeperErr
 
 
 def error_for(code: int, *details: object) -> ZooKeeperError:
-    """Return an error of this code, which may be one that nobody knows."""
+    """Return the error for a code, even for an unknown one."""
     cls = ERRORS.get(code)
     if cls is not None:
         return cls(*details)

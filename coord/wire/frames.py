@@ -1,7 +1,7 @@
-"""Frames: a length of four bytes, then so many bytes. Whole frames out of a stream, and into one.
+"""Frames: a length of four bytes, then that many bytes.
 
-Replies and notifications are framed here in one step, for there are many of them.
-Source: org/apache/zookeeper/server/NIOServerCnxn.java, ClientCnxnSocket.java.
+Replies and notifications are frequent, so this module encodes and frames them in one step. Source:
+org/apache/zookeeper/server/NIOServerCnxn.java, ClientCnxnSocket.java.
 """
 
 from typing import Final
@@ -11,60 +11,59 @@ from librt.strings import BytesWriter, read_i32_be, write_i32_be, write_i64_be
 from coord.wire.numbers import KeeperState, Xid
 
 FRAME_BYTES_MAX: Final = 0xFFFFF
-"""ZooKeeper's own limit (jute.maxbuffer), both ways: clients refuse what is longer."""
+"""ZooKeeper's limit in both directions (jute.maxbuffer). Clients refuse longer frames."""
 
 _LENGTH_BYTES: Final = 4
 _REPLY_HEADER_BYTES: Final = 16
 _NOTIFICATION_BYTES: Final = 28  # header, type, state and the length of the path
-# Plain numbers: an attribute of an enumeration takes as long as a look into a dictionary.
+# Plain numbers: reading an enum member costs a dictionary lookup.
 _NOTIFICATION: Final = int(Xid.NOTIFICATION)
 _SYNC_CONNECTED: Final = int(KeeperState.SYNC_CONNECTED)
 
 
 class FrameError(ValueError):
-    """The peer sent what cannot begin a frame, or not the frame that must come first.
+    """The peer sent an invalid length or a wrong first frame. The connection must close.
 
-    Nothing that follows makes sense: the connection must be closed. A frame that is whole but whose
-    body cannot be read is another matter: that request fails and the connection goes on.
+    A complete frame with an unreadable body is no FrameError: only that request fails.
     """
 
 
 class FrameBuffer:
     """Cuts a stream into frames.
 
-    It holds one incomplete frame at most, so never more than the limit and the length before it.
-    Every byte is copied a fixed number of times, however small the pieces are in which it comes.
+    It holds at most one incomplete frame. Each byte is copied a fixed number of times, however
+    small the pieces that arrive.
     """
 
     __slots__ = ("_held", "_least", "_limit", "_wanted", "_what")
 
     def __init__(self, limit: int = FRAME_BYTES_MAX, least: int = 0, what: str = "a frame") -> None:
-        """`what` they are, for people."""
+        """`what` names a frame in error messages."""
         self._what = what
         self._limit = limit
         self._least = least
         self._held = bytearray()
         self._wanted = _LENGTH_BYTES
-        """How many bytes to hold before there is anything to cut."""
+        """`feed` waits until this many bytes are held."""
 
     @property
     def held_bytes(self) -> int:
-        """Length of the frame that is not whole, as far as it has come."""
+        """The bytes received of the incomplete frame."""
         return len(self._held)
 
     @property
     def wanted_bytes(self) -> int:
-        """Length of that frame when it is whole, as far as that is known; 0: there is none."""
+        """The full size of the incomplete frame, as far as it is known; 0 if there is none."""
         return self._wanted if self._held else 0
 
     def drop(self) -> None:
-        """Forget it: nothing more will come."""
+        """Discard the incomplete frame at the end of the stream."""
         self._held = bytearray()
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take what arrived; return the frames that are whole now, without their lengths.
+        """Take the bytes that arrived; return the complete frames, without their lengths.
 
-        Raise FrameError for a length below the least or over the limit; frames before it are lost.
+        Raises FrameError for a length out of bounds. Earlier frames of the same call are then lost.
         """
         if self._held:
             self._held += data
@@ -107,7 +106,7 @@ def encode_reply(xid: int, zxid: int, error: int, body: bytes = b"") -> bytes:
 
 
 def encode_reply_header(xid: int, zxid: int, body_bytes: int) -> bytes:
-    """Return what stands before a body of so many bytes in the frame of a reply without error."""
+    """Return the frame of a successful reply up to its body."""
     return _reply_header(xid, zxid, 0, body_bytes).getvalue()
 
 

@@ -37,13 +37,13 @@ WRITES: dict[OpCode, type[Any]] = {
     OpCode.SET_DATA: SetDataRequest,
     OpCode.CHECK: CheckRequest,
 }
-"""What a multi may consist of."""
+"""The operations that a multi may contain."""
 
 READS: dict[OpCode, type[Any]] = {
     OpCode.GET_DATA: GetDataRequest,
     OpCode.GET_CHILDREN: GetChildrenRequest,
 }
-"""What a multiRead may consist of."""
+"""The operations that a multiRead may contain."""
 
 RESULTS: dict[OpCode, type[Any] | None] = {
     OpCode.ERROR: ErrorReply,
@@ -55,7 +55,7 @@ RESULTS: dict[OpCode, type[Any] | None] = {
     OpCode.GET_DATA: GetDataReply,
     OpCode.GET_CHILDREN: GetChildrenReply,
 }
-"""What their replies consist of: every create but the plain one answers as create2."""
+"""The results in their replies. Every create but the plain one answers as create2."""
 
 Part = TypeVar("Part")
 
@@ -69,22 +69,22 @@ class MultiOperation:
     opcode: OpCode
     """A key of `WRITES` or `READS`."""
     request: object
-    """An instance of the class that stands there."""
+    """An instance of that key's class."""
 
 
 @frozen
 class MultiResult:
-    """What became of one operation."""
+    """The result of one operation."""
 
     opcode: OpCode
     """A key of `RESULTS`."""
     reply: object | None
-    """An instance of the class that stands there, if one does."""
+    """An instance of that key's class, or None."""
 
 
 @frozen
 class MultiRequest:
-    """The body of multi, where all is done or nothing, and of multiRead."""
+    """The body of a multi or a multiRead."""
 
     operations: tuple[MultiOperation, ...] = attrs.field()
     """All from `WRITES`, or all from `READS`."""
@@ -172,7 +172,7 @@ def decode_multi_reply(data: bytes, offset: int = 0) -> tuple[tuple[MultiResult,
 def _decode_parts(
     data: bytes, at: int, read: Callable[[MultiHeader, int], tuple[Part, int]]
 ) -> tuple[tuple[Part, ...], int]:
-    """Read parts until the header that says it is done, whatever else that one says."""
+    """Read parts up to the header with `done` set, whatever its other fields say."""
     parts: list[Part] = []
     while True:
         header, at = jute.decode(MultiHeader, data, at)

@@ -1,4 +1,4 @@
-"""Every number with a meaning of its own on the wire."""
+"""The numbers that have a meaning on the wire."""
 
 import enum
 
@@ -47,7 +47,7 @@ class OpCode(enum.IntEnum):
 
 
 class Xid(enum.IntEnum):
-    """The xids that are no number of a request. Source: ClientCnxn.java."""
+    """The reserved xids. Source: ClientCnxn.java."""
 
     NOTIFICATION = -1
     PING = -2

@@ -95,9 +95,9 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.ENTRIES: (EntriesRequest, EntriesReply),
     OpCode.PLACE: (PlaceRequest, None),
 }
-"""Request and reply of every op code that asks for something; None where the reply has no body."""
+"""Op code -> (request, reply). The reply is None if it has no body."""
 
 INTERNAL = frozenset(
     {OpCode.NOTIFICATION, OpCode.ERROR, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER}
 )
-"""What no client may ask for: answered as an unknown op code."""
+"""Op codes that no client may send. They are answered like unknown ones."""

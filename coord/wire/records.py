@@ -1,6 +1,6 @@
-"""The records that requests and replies are made of, the headers, and the two greetings.
+"""The records inside requests and replies, the headers, and the two greetings.
 
-Source: zookeeper.jute; what each number may be is in `coord.wire.numbers`.
+Source: zookeeper.jute. `coord.wire.numbers` has the values of the numbers.
 """
 
 from coord.frozen import frozen
@@ -37,22 +37,22 @@ class StatRecord:
 
 @frozen
 class Id:
-    """Somebody, under a scheme of authentication. Source: data.Id."""
+    """An identity in a scheme of authentication. Source: data.Id."""
 
     scheme: Text
     """Such as "world", "auth", "digest", "ip"; null when the peer sent none."""
     id: Text
-    """Who, in the terms of the scheme; kazoo writes an empty one as null."""
+    """The name within the scheme; kazoo writes an empty one as null."""
 
 
 @frozen
 class Acl:
-    """What somebody may do with a znode. Source: data.ACL."""
+    """One entry of an ACL. Source: data.ACL."""
 
     perms: Int
     """A sum of `Permission`."""
     id: Id
-    """Who may."""
+    """The identity that has these permissions."""
 
 
 @frozen
@@ -60,9 +60,8 @@ class ClientInfo:
     """One identity of a client. Source: data.ClientInfo."""
 
     auth_scheme: Text
-    """The scheme of authentication."""
     user: Text
-    """Who, in the terms of the scheme, without secrets."""
+    """The name within the scheme, without secrets."""
 
 
 @frozen
@@ -70,7 +69,7 @@ class RequestHeader:
     """Begins every request but the first: 8 bytes. Source: proto.RequestHeader."""
 
     xid: Int
-    """Label the reply will bear: from 1 up, or one of `Xid`."""
+    """The reply repeats it. It counts from 1, or is one of `Xid`."""
     opcode: Int
     """An `OpCode`, if it is known."""
 
@@ -96,13 +95,13 @@ class ConnectRequest:
     last_zxid_seen: Long
     """A server that has applied less must not serve this client."""
     timeout_ms: Int
-    """The session timeout asked for; the server may move it."""
+    """The session timeout asked for; the server may change it."""
     session_id: Long
     """The session to resume; 0 for a new one."""
     password: Buffer
-    """That of the session to resume: 16 bytes; zeros, empty or null for a new one."""
+    """16 bytes to resume a session; zeros, empty or null for a new one."""
     read_only: TrailingBool = None
-    """Whether a replica without a quorum will do; None when the client left the byte out."""
+    """Whether the client accepts a read-only server; None if it left the byte out."""
 
     @property
     def has_read_only(self) -> bool:
@@ -121,7 +120,7 @@ class ConnectResponse:
     session_id: Long
     """The session; 0 when there is none."""
     password: Buffer
-    """What resumes the session: 16 bytes; zeros when there is none."""
+    """Resumes the session: 16 bytes; zeros when there is none."""
     read_only: TrailingBool = None
     """Whether this replica only reads; None when the byte is left out."""
 
@@ -135,7 +134,6 @@ class WatcherEvent:
     state: Int
     """A `KeeperState`."""
     path: Text
-    """The znode it is about."""
 
 
 @frozen

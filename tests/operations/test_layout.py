@@ -6,13 +6,14 @@ from hypothesis import strategies as st
 
 from coord import jute
 from coord.operations.layout import PairLayout, RequestLayout
-from coord.operations.table import LAYOUTS, ROWS, Write, request_of
+from coord.operations.table import LAYOUTS, ROWS, Write
 from coord.state.permissions import ACL_BYTES_MAX, AclList
 from coord.state.record import OPEN_ACL
 from coord.wire import requests as r
 from coord.wire.errors import InvalidAcl, MarshallingError, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
+from coord.wire.opcodes import EXCHANGES
 from coord.wire.records import Acl, Id
 
 OPEN = (Acl(31, Id("world", "anyone")),)
@@ -105,7 +106,10 @@ def end_of(read, body: bytes) -> int | None:
 @example(CLIENT_WRITES[0], b"")
 def test_what_passes_is_what_can_be_decoded(row, body):
     end = end_of(lambda data: LAYOUTS[row.opcode].end(data, 0), body)
-    decoded_end = end_of(lambda data: jute.decode(request_of(row), data)[1], body)
+    decoded_end = end_of(
+        lambda data: jute.decode(REQUESTS.get(row.opcode) or EXCHANGES[row.opcode][0], data)[1],
+        body,
+    )
     if end != decoded_end:
         # The characters of a path are judged when it is applied, as BadArguments.
         assert decoded_end is None

@@ -6,21 +6,18 @@ import pytest
 
 from coord.operations import table
 from coord.operations.sessions import Internal
-from coord.operations.table import Refused, RequestKind, kind_of, request_of
+from coord.operations.table import RequestKind, kind_of
 from coord.wire.errors import Unimplemented
 from coord.wire.multi import READS, WRITES
 from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
 from tests.operations.shell import MachineShell
 
 
-def test_every_op_code_has_exactly_one_row_and_the_request_and_the_kind_that_wire_knows():
+def test_every_operation_has_exactly_one_row():
     counts = Counter(int(row.opcode) for row in table.ROWS)
-    assert set(counts) == {int(opcode) for opcode in (*OpCode, *Internal)}
+    assert set(counts) == {int(opcode) for opcode in (*OpCode, *Internal)} - INTERNAL
     assert set(counts.values()) == {1}
-    without = {row.opcode for row in table.ROWS if request_of(row) is None}
-    assert without == {OpCode.NOTIFICATION, OpCode.ERROR}
-    assert {row.opcode for row in table.ROWS} - without == {*EXCHANGES, *Internal}
-    assert {row.opcode for row in table.ROWS if isinstance(row, Refused)} == INTERNAL
+    assert set(counts) <= {*EXCHANGES, *Internal}
     assert {row.opcode for row in table.IN_MULTI} == set(WRITES)
     assert {row.opcode for row in table.IN_MULTI_READ} == set(READS)
 

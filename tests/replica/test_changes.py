@@ -163,7 +163,7 @@ def test_the_super_user_and_the_lifetimes_change(ensemble):
     settings = ensemble[2].clients.machine.settings
     assert settings.ttl_nodes
     assert settings.super_digest == other
-    assert "is no user:hash" in alter(ensemble, client, "super_digest=secret").refusal
+    assert "is not user:hash" in alter(ensemble, client, "super_digest=secret").refusal
 
 
 def test_who_does_not_answer_is_not_told_to_be_there(ensemble):

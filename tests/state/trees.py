@@ -26,14 +26,14 @@ def create(tree: DataTree, path: bytes, kind=NodeKind.PERSISTENT, owner=0, ttl_m
     head = new_head(kind, ttl_ms, OPEN_ACL)
     buffer = len(data).to_bytes(4) + data
     tree.create(path, (parent, tree.store.get(parent)), head, buffer, owner)
-    tree.settle()
+    tree.write_deferred()
 
 
 def delete(tree: DataTree, path: bytes) -> None:
     tree.zxid += 1
     parent = parent_of(path)
     tree.delete(path, tree.store.get(path), (parent, tree.store.get(parent)))
-    tree.settle()
+    tree.write_deferred()
 
 
 def damaged(stored: bytes) -> Iterator[bytes]:
