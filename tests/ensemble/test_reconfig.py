@@ -41,7 +41,10 @@ def test_kazoo_lets_a_server_join_observe_vote_and_leave(ensemble, zk):
         data, stat = zk.reconfig(ensemble.server(4, role), None, None)
         assert f"{role};{ensemble.hosts_of([4])}\n".encode() in data
         assert (version_of(data), stat.version) == (stat.mzxid, -1)
-        assert version_of(first) < version_of(told.get(timeout=SECONDS)) <= version_of(data)
+        assert version_of(first) < version_of(data)
+        while version_of(heard := told.get(timeout=SECONDS)) < version_of(data):
+            pass  # the ensemble makes versions of its own while a member joins
+        assert f"{role};{ensemble.hosts_of([4])}\n".encode() in heard
         wait_for(lambda mode=mode: ensemble.mode(4) == mode, mode)
     data, _stat = zk.reconfig(None, "4", None, from_config=version_of(zk.get(CONFIG)[0]))
     assert b"server.4=" not in data
@@ -56,9 +59,10 @@ def test_kazoo_gets_zookeepers_errors_and_nothing_changes(ensemble, zk):
     before = zk.get(CONFIG)
     leader = ensemble.leader()
     lost, other = (n for n in (1, 2, 3) if n != leader)
+    earlier = ensemble.processes[leader].output
     ensemble.kill(lost)
     line = f"the connection to replica {lost} is lost"
-    wait_for(lambda: line in ensemble.processes[leader].output, line)
+    wait_for(lambda: line in ensemble.processes[leader].output.removeprefix(earlier), line)
     with pytest.raises(NewConfigNoQuorumError):
         zk.retry(zk.reconfig, None, str(other), None)
     ensemble.restart(lost)
