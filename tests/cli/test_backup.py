@@ -45,3 +45,15 @@ def test_a_time_that_is_still_to_come_is_refused(tmp_path):
     for at in (local, ahead.isoformat()):
         told = CliRunner().invoke(restore, [str(tmp_path), "none.toml", "--at", at]).output
         assert ("is still to come" in told) == (at == local)
+
+
+def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tmp_path):
+    path = tmp_path / "backup"
+    with opened(str(path)) as slow:
+        slow.write(b"begun first, ")
+        with opened(str(path)) as quick:
+            quick.write(b"ended first")
+        assert path.read_bytes() == b"ended first"
+        slow.write(b"ended last")
+    assert path.read_bytes() == b"begun first, ended last"
+    assert list(tmp_path.iterdir()) == [path]
