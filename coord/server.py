@@ -28,13 +28,13 @@ from coord.consensus.settings import NodeSettings
 from coord.credentials import CredentialError
 from coord.operations.slices import Slices
 from coord.replica.audit import Entry
-from coord.replica.driver import RecoveredState, ReplicaSettings
+from coord.replica.divergence import StateDiffersError
+from coord.replica.driver import ClientLimits, RecoveredState, ReplicaSettings
 from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
+from coord.replica.measurements import Measurements
 from coord.replica.messages import MemberAddresses
 from coord.replica.origin import OvertakenError
 from coord.replica.replica import Replica
-from coord.replica.resets import reset_for
-from coord.replica.sessions import StateDiffersError
 from coord.sasl import logins
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, NewerReleaseError, Settings
 from coord.state.store import Store
@@ -124,11 +124,12 @@ class Server:
                 self._checkpointer,
                 self,
                 random.SystemRandom().randint,
+                Measurements(process_usage, partial(disk_use, config.data_dir)),
             )
         except BaseException:
             self._stop()
             raise
-        self._checkpointer.room = self.replica.clients.disk_reserve
+        self._checkpointer.room = self.replica.disk_reserve
         self.loop = ReplicaLoop(
             self.replica, self._poller, storage.log, self._writers, self._checkpointer
         )
@@ -137,11 +138,9 @@ class Server:
             self._checkpointer.file_bytes,
             storage.map_space,
             lambda: storage.log.reusable_bytes,
-            self.replica.clients.disk_reserve,
+            self.replica.disk_reserve,
         )
         self._open_files = OpenFiles(storage, self._is_spare, self.tell)
-        self.replica.measurements.process = process_usage
-        self.replica.measurements.disk_use = partial(disk_use, config.data_dir)
         self._reporter = Reporter(
             self.replica, config, service_manager, self.tell, lambda: self.loop.is_writing
         )
@@ -177,7 +176,7 @@ class Server:
         """An entry of this many bytes was applied."""
         machine = self.replica.machine
         self._checkpointer.applied(index, size, machine.data_bytes)
-        self.replica.measurements.digests.applied(machine)
+        self.replica.measurements.applied(machine)
 
     def answer_command(self, word: str) -> bytes | Slices:
         """Return what a four-letter word is answered with."""
@@ -186,7 +185,7 @@ class Server:
         if allowed.isdisjoint((word, "*")):
             return refusal(word)
         with self._containment:
-            reset_for(word, self.replica)
+            self.replica.reset_counts(word)
             text = answer(word, self._status())
             if isinstance(text, bytes):
                 return text
@@ -354,7 +353,7 @@ class Server:
             found = console.page(request)
             if found is None:
                 if not request.is_probe:
-                    reset_for(request.path.removeprefix("/commands/"), self.replica)
+                    self.replica.reset_counts(request.path.removeprefix("/commands/"))
                 found = page(request.path, self._status())
             return found
 
@@ -553,20 +552,22 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
             new_ensemble=ensemble_number(wall_ms, secrets.randbits(CHANCE_BITS)),
         ),
         tick_ms=config.tick_ms,
-        session_timeouts_ms=config.session_timeouts_ms,
+        limits=ClientLimits(
+            session_timeouts_ms=config.session_timeouts_ms,
+            require_auth=frozenset(config.require_auth),
+            local_sessions=config.local_sessions,
+            outstanding_max=config.outstanding_max,
+            request_bytes_max=config.request_bytes_max,
+            connects_max=config.connects_max,
+            connects_per_s=config.connects_per_s,
+            connections_per_host=config.connections_per_host,
+        ),
         addresses=MemberAddresses(*config.reached) if config.reached else None,
         joins=bool(config.join),
         readmits=config.readmit == "auto",
         super_digest=config.super_digest or None,
         super_users=frozenset(Id(*user.split(":", 1)) for user in config.super_users),
         begin_login=logins(config.sasl_users, config.sasl_keytab, config.sasl_names),
-        require_auth=frozenset(config.require_auth),
-        local_sessions=config.local_sessions,
-        outstanding_max=config.outstanding_max,
-        request_bytes_max=config.request_bytes_max,
-        connects_max=config.connects_max,
-        connects_per_s=config.connects_per_s,
-        connections_per_host=config.connections_per_host,
         audit=partial(_audit, config.id) if config.audit else None,
     )
 

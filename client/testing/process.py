@@ -8,16 +8,13 @@ from typing import Protocol
 
 import attrs
 
-from coord import jute
 from coord.client.testing.disk import Disk, start_replica
 from coord.client.testing.doors import Door
 from coord.client.testing.links import End
 from coord.client.testing.network import Network
 from coord.consensus.configuration import EnsembleMember
 from coord.consensus.settings import NodeSettings
-from coord.operations.batch import encode_operation, encode_request
 from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.sessions import NO_SESSION
 from coord.state.store import Store
 
 HEARTBEAT_MS = 400
@@ -192,9 +189,7 @@ class Process:
 
     def expire(self, session_id: int, attachment: int) -> None:
         """Propose the end of a session, as a leader does."""
-        request = jute.encode(ExpireRequest(session_id, attachment))
-        operation = encode_operation(NO_SESSION, encode_request(Internal.EXPIRE, request))
-        self.clients.origin.add(operation, None)
+        self.clients.origin.submit(Internal.EXPIRE, ExpireRequest(session_id, attachment))
 
     def round(self) -> None:
         """Handle what has come, and all that follows."""

@@ -63,7 +63,7 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
             )
         except AuthFailed:
             raise NotShownError(401, "Authorization is to be: digest user:password") from None
-    demanded = replica.clients.demanded
+    demanded = replica.settings.limits.require_auth
     if demanded and not any(each.scheme in demanded for each in identities):
         raise NotShownError(
             401, f"this replica answers who is known by {' or '.join(sorted(demanded))}"

@@ -1,123 +1,170 @@
-"""When a client has to wait: its requests are parked, or nothing is read from it at all.
+"""Decides when a client must wait: its requests are parked, or its socket is not read at all.
 
-Rules
+Rules:
 
-1. A client is answered as fast as it takes the answers. While so much waits to be sent to it, or a
-   long reply is being built, or a sync is not answered, its further requests are parked as they
-   came; pings, auth and events pass by. So what it asks for costs memory only as it is taken.
-2. What is parked is begun in its order, a portion of each client in turn: nobody waits for more
-   than a few milliseconds of others' answers.
-3. When all clients together have too much to take, the portion of each becomes small. Nobody stands
-   still for what others do not take.
-4. A client is not read from while what it has asked, or is sent beside replies, is over its budget.
-   But some clients finish a request before they read on: so who takes nothing is read from a little
-   further, as long as there is room.
-5. Where it is limited how many writes may wait to be applied, a client with one among them begins
-   the next when there is room. Each may have one: nobody stands still for the others.
-6. Who has taken nothing for its whole session timeout, and ten seconds, is cut off.
-
-A connection stands in `waiting` from the moment that it is parked for, or not read from, until it
-is neither.
+1. A client is answered only as fast as it reads. While it has a portion unsent, a long reply being
+   built or a sync unanswered, its further requests are parked unprocessed; pings, auth and events
+   overtake them. So replies take memory only as the client reads them.
+2. Parked requests are handled in order, one portion of each client in turn. No client waits for
+   more than a few milliseconds of other clients' replies.
+3. When too much is unsent over all clients, the portion becomes small. No client stalls because
+   others do not read.
+4. The replica stops reading from a client whose requests, or unsent events, are over its budget.
+   But some clients finish sending a request before they read again. So the replica reads a little
+   more from a client that reads nothing, as long as there is room.
+5. While too many writes are pending, a client with a pending write may not begin another. Each
+   client may always have one, so none stalls because of the others.
+6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
 """
 
-from collections.abc import Callable
 from typing import Final
 
+from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
-from coord.replica.connections import OUTBOX_PAUSE_BYTES, PARKED_BYTES, Connection
+from coord.replica.connections import OUTBOX_PAUSE_BYTES, PARKED_BYTES, Connection, InFlightRequest
+from coord.replica.driver import ClientLimits
 from coord.replica.fan_out import FanOut
-from coord.replica.origin import Origin
+from coord.replica.origin import PENDING_BYTES_MAX, Origin
 from coord.replica.outbox import FINISH_MS, SlicedReplies
+from coord.replica.refusals import RefusalLog
 from coord.state.watches import WatchTable
+from coord.wire.errors import ZooKeeperError
+from coord.wire.numbers import OpCode
 
-PENDING_BYTES_MAX: Final = 64 << 20
-"""Bytes of writes that wait to be applied, over all clients of a replica; beyond it, clients with
-writes of their own in flight are not read from. Sixteen of the largest batches. On a small volume
-there may be fewer: see `disk_reserve`."""
 PARKED_BYTES_MAX: Final = 64 << 20
-"""The same for requests that are parked."""
+"""Parked requests of all clients; beyond it, clients with parked requests are not read from."""
 UNSENT_BYTES_MAX: Final = 24 << 20
-"""Replies that wait to be sent, over all clients: beyond it, each client has a small portion."""
+"""Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
-"""With so much unsent no further long reply is begun: each may be half as long."""
+"""With this much unsent, no long reply is begun: one can be half as long."""
 PORTION_BYTES: Final = 16 << 10
-"""That portion: a hundred small replies, or one large one."""
+"""The small portion: a hundred small replies, or one large one."""
 TURN_BYTES: Final = 4 << 20
-"""Answered in one turn, over all clients, each request for what it counts while it is parked: that
-takes some milliseconds."""
+"""Replies in one turn, over all clients, plus PARKED_BYTES for each request: a few ms of work."""
+OWED_BYTES_MAX: Final = 1 << 20
+"""Estimated replies to one client's reads between its writes: such reads cannot be parked."""
+TOUCHED_BYTES_MAX: Final = 16 << 20
+"""Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 STEP_MS: Final = 1000
-"""No look at the clients counts for more: a pause of this process is none of theirs."""
+"""The most that one tick counts against a client: a pause of this process is not its fault."""
+DELETE: Final = int(OpCode.DELETE)
+SET_ACL: Final = int(OpCode.SET_ACL)
 
 
 class BackPressure:
-    """The connections of one replica that wait, and the replies that some of them wait for."""
+    """The waiting connections of one replica, and the long replies and events that they await.
+
+    It handles no request itself: `Clients` asks the `may_` methods, and acts on the answers.
+    """
 
     def __init__(
-        self,
-        origin: Origin,
-        watches: WatchTable,
-        take: Callable[[Connection, bytes], None],
-        cut_off: Callable[[Connection, str], None],
+        self, limits: ClientLimits, origin: Origin, watches: WatchTable, refusals: RefusalLog
     ) -> None:
-        """`take` handles a request that was parked; `cut_off` closes a connection, and says why."""
+        self._outstanding_max = limits.outstanding_max
+        self._busy_ms = limits.busy_ms
+        self._origin = origin
+        self._watches = watches
+        self._refusals = refusals
         self.sliced = SlicedReplies()
         self.fan_out = FanOut()
         self.waiting: dict[Connection, None] = {}
-        """Who was answered longest ago comes first."""
+        """The connections that are parked or paused, least recently served first."""
         self.portion = OUTBOX_PAUSE_BYTES
-        """With more than this unsent, the next requests of a connection are parked."""
-        self.outstanding_max = 0
-        """Writes that may wait to be applied, over all clients; 0: as many as their bytes allow."""
-        self.pending_bytes_max = PENDING_BYTES_MAX
-        """The same in bytes."""
-        self.is_urgent = False
-        """Whether somebody waits for nothing but the next turn."""
-        self._origin = origin
-        self._watches = watches
-        self._take = take
-        self._cut_off = cut_off
+        """With more than this unsent, a connection's next requests are parked."""
+        self._pending_bytes_max = PENDING_BYTES_MAX
+        self._is_urgent = False
         self._answered_bytes = 0
         """Since the last turn began."""
         self._unsent_bytes = self._parked_bytes = 0
-        """Of all that wait, at the last look."""
-        self._looked_ms = 0
+        """Of all waiting connections, when they were last added up."""
+        self._costly_ms = self._costly_round_ms = 0
+        """The time spent on costly reads, and the round in which it was spent."""
+        self._ticked_ms = 0
 
-    @property
-    def are_due(self) -> bool:
-        """Whether `go_on` has something to look at; whatever `can_go_on` asks for is looked at."""
-        return bool(self.waiting) or self.can_go_on
+    # --------------------------------------------------------------------------------- decisions
 
-    @property
-    def can_go_on(self) -> bool:
-        """Whether it is worth while to come back at once, though nothing else happens."""
+    def may_write(self, request: InFlightRequest, frame: bytes, machine: StateMachine) -> bool:
+        """Whether a write may join a queue that is not empty; also sets `request.reads_bytes`."""
+        if self._has_many_writes:
+            return False
+        connection = request.connection
+        if type(connection.queue[-1]) is bytes:
+            # Once the write is sent, the reads before it cannot be parked: they must not see it.
+            for item in reversed(connection.queue):
+                if not isinstance(item, bytes):
+                    break
+                request.reads_bytes += machine.foresee(item, connection.longest_write)
+        elif request.opcode not in (DELETE, SET_ACL):
+            return True
+        if request.opcode in (DELETE, SET_ACL):
+            # An entry is bounded by the bytes of its requests, but 1,000 of these can read 1 GiB.
+            size = _target_bytes(frame, machine)
+            request.reads_bytes += size * OWED_BYTES_MAX // TOUCHED_BYTES_MAX
+        return connection.owed_bytes + request.reads_bytes <= OWED_BYTES_MAX
+
+    def may_read(self, connection: Connection, now_ms: int) -> bool:
+        """Whether a read that has waited behind a write may be answered in this round."""
+        is_late = self._costly_ms >= self._busy_ms and self._costly_round_ms == now_ms
+        return not (is_late or connection.is_full(self.portion))
+
+    def may_begin(self, connection: Connection) -> bool:
+        """Whether a connection's next parked request may be handled."""
         return (
-            self.is_urgent or self.fan_out.is_due or bool(self.sliced) or self._watches.needs_sweep
+            not connection.is_full(self.portion)
+            and connection.sync is None
+            and not (connection.queue and self._has_many_writes)
         )
 
-    def look_at(self, connection: Connection) -> None:
-        """It has sent something: let it wait if that spent its budget."""
-        if connection.over_budget or self._has_too_much(connection):
+    @property
+    def _has_many_writes(self) -> bool:
+        """See rule 5."""
+        origin = self._origin
+        return origin.pending_bytes > self._pending_bytes_max or (
+            0 < self._outstanding_max <= len(origin.pending)
+        )
+
+    def _must_pause(self, connection: Connection) -> bool:
+        """Whether a client is over its own budget, or has a share in an excess of all clients."""
+        if connection.over_budget or (connection.queue and self._has_many_writes):
+            return True
+        return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
+
+    # --------------------------------------------------------------------------- beginning to wait
+
+    def check(self, connection: Connection) -> None:
+        """Stop reading from a connection that has sent too much."""
+        if self._must_pause(connection):
             connection.pause()
         elif not connection.parking:
             return
         self.waiting[connection] = None
 
-    def park(self, connection: Connection) -> None:
-        """Let its next requests wait."""
+    def park(self, connection: Connection, frame: bytes | None = None) -> None:
+        """Park a connection's next requests, and before them `frame`, which could not begin."""
+        if frame is not None:
+            connection.park_first(frame)
         connection.park_next()
         self.waiting[connection] = None
 
     def answered(self, size: int) -> None:
-        """So much was put out for one client at once: others may have to wait for their turns."""
+        """Count the replies that one client got at once: others may have to take turns."""
         self._answered_bytes += size
         if self._answered_bytes > TURN_BYTES:
             self.portion = PORTION_BYTES
 
-    def answer_in_slices(self, connection: Connection, frame: bytes, reply: Slices) -> None:
-        """Begin a reply that takes long; later, if there are too many and nothing forces it.
+    def spent(self, connection: Connection, took_ms: int, now_ms: int) -> None:
+        """Count a costly read. After `busy_ms` of them in a round, each client has one per turn."""
+        if self._costly_round_ms != now_ms:
+            self._costly_ms, self._costly_round_ms = 0, now_ms
+        self._costly_ms += took_ms
+        if self._costly_ms >= self._busy_ms:
+            self.park(connection)
 
-        What stands in the queue behind its request forces it: that may be settled any moment, and
-        then it has to know its place behind this reply.
+    def answer_in_slices(self, connection: Connection, frame: bytes, reply: Slices) -> None:
+        """Begin a long reply, or park its request if there are too many long replies.
+
+        A request with a write behind it cannot be parked: that write may be applied at any moment,
+        and its reply needs a place behind this one.
         """
         self.waiting[connection] = None
         are_many = self.sliced.are_many or self._unsent_bytes > SLICED_BYTES_MAX
@@ -127,11 +174,27 @@ class BackPressure:
             self.sliced.begin(connection, reply)
             self._answered_bytes += TURN_BYTES // 4  # for its first slice
 
-    # ------------------------------------------------------------------------------- going on
+    # ------------------------------------------------------------------------------- taking turns
 
-    def go_on(self) -> None:
-        """Do a slice of all that goes in slices; let go on whom nothing holds back any longer."""
-        self.is_urgent = False
+    @property
+    def are_due(self) -> bool:
+        """Whether a turn has anything to do."""
+        return bool(self.waiting) or self.can_go_on
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether the next turn should come at once, without waiting for a socket."""
+        return (
+            self._is_urgent or self.fan_out.is_due or bool(self.sliced) or self._watches.needs_sweep
+        )
+
+    def hurry(self) -> None:
+        """Ask for the next turn at once."""
+        self._is_urgent = True
+
+    def begin_turn(self) -> list[Connection]:
+        """Do one slice of each long job; return the waiting connections in their order."""
+        self._is_urgent = False
         if self.fan_out.is_due:
             self.fan_out.go_on()
         if self.sliced:
@@ -142,67 +205,39 @@ class BackPressure:
         is_much = self._unsent_bytes > UNSENT_BYTES_MAX
         self.portion = PORTION_BYTES if is_much else OUTBOX_PAUSE_BYTES
         self._answered_bytes = 0
-        for connection in waiting:
-            if self._answered_bytes > TURN_BYTES:
-                self.is_urgent = True
-                break
-            if connection.parking:
-                self.begin_parked(connection)
-            if connection.paused and not (connection.over_budget or self._has_too_much(connection)):
-                connection.read_on()
-            if not (connection.parking or connection.paused):
-                self.waiting.pop(connection, None)
+        return waiting
 
-    def begin_parked(self, connection: Connection) -> None:
-        """Handle the requests that were parked, until one more has to wait."""
-        before_bytes, before = connection.outbox_bytes, len(connection.parked)
-        while connection.parked and self._may_begin(connection):
-            self._take(connection, connection.unpark())
-            if connection.ending:
-                connection.drop_parked()
-            if connection.parking:
-                break
-        connection.park_next(is_needed=bool(connection.parked) or not self._may_begin(connection))
-        begun = before - len(connection.parked)
-        if begun > 0:
-            self.is_urgent = True  # what was begun may have to be sent on
-            self._answered_bytes += connection.outbox_bytes - before_bytes + begun * PARKED_BYTES
-            self.waiting.pop(connection, None)  # the next turn is that of others
+    @property
+    def is_turn_spent(self) -> bool:
+        """Whether the remaining connections must wait for the next turn (rule 2)."""
+        return self._answered_bytes > TURN_BYTES
+
+    def served(self, connection: Connection, requests: int, reply_bytes: int) -> None:
+        """Count the parked requests that were handled, and decide whether parking goes on."""
+        connection.park_next(is_needed=bool(connection.parked) or not self.may_begin(connection))
+        if requests > 0:
+            self._is_urgent = True  # there may be writes to send on
+            self._answered_bytes += reply_bytes + requests * PARKED_BYTES
+            self.waiting.pop(connection, None)  # other clients come first in the next turn
         if connection.parking:
             self.waiting[connection] = None
 
-    def _may_begin(self, connection: Connection) -> bool:
-        """Whether the next request of a client may be begun."""
-        return (
-            not connection.is_full(self.portion)
-            and connection.sync is None
-            and not (connection.queue and self.has_many_writes)
-        )
+    def release(self, connection: Connection) -> None:
+        """Read from a connection again if it may send; forget it if it waits for nothing."""
+        if connection.paused and not self._must_pause(connection):
+            connection.read_on()
+        if not (connection.parking or connection.paused):
+            self.waiting.pop(connection, None)
 
-    @property
-    def has_many_writes(self) -> bool:
-        """Whether so many writes wait to be applied that who has one there begins no other."""
-        origin = self._origin
-        return origin.pending_bytes > self.pending_bytes_max or (
-            0 < self.outstanding_max <= len(origin.pending)
-        )
+    def tick(self, now_ms: int, pending_bytes_max: int) -> list[int]:
+        """Apply rules 4 and 6; return the sessions whose waiting clients show signs of life.
 
-    def _has_too_much(self, connection: Connection) -> bool:
-        """Whether all together have asked too much, and this client has a part in that."""
-        if connection.queue and self.has_many_writes:
-            return True
-        return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
-
-    # ----------------------------------------------------------------------------- time passes
-
-    def tick(self, now_ms: int) -> list[int]:
-        """Look who takes what is sent; return the sessions that show life without being read from.
-
-        Their pings may wait in the sockets with all else: a client that waits for this replica must
-        not lose its session for that.
+        Their pings may be stuck in the socket, and waiting for this replica must not cost a client
+        its session. `pending_bytes_max` is what the disks have room for (rule 5).
         """
-        passed_ms = min(now_ms - self._looked_ms, STEP_MS)
-        self._looked_ms = now_ms
+        self._pending_bytes_max = pending_bytes_max
+        passed_ms = min(now_ms - self._ticked_ms, STEP_MS)
+        self._ticked_ms = now_ms
         self._parked_bytes = sum([connection.queue_bytes for connection in self.waiting])
         has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []
@@ -211,7 +246,14 @@ class BackPressure:
                 heard.append(connection.session_id)
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):
-                self._cut_off(connection, "it takes nothing of what is sent to it")  # rule 6
+                self._refusals.cut_off(connection, "it takes nothing of what is sent to it")
             elif stuck_ms and connection.paused and not connection.stops and has_room:
                 connection.read_on()  # rule 4
         return heard
+
+
+def _target_bytes(frame: bytes, machine: StateMachine) -> int:
+    try:
+        return machine.size_of_target(frame)
+    except ZooKeeperError:
+        return 0  # the request is malformed, and is refused next

@@ -11,7 +11,7 @@ The leader itself, one change at a time:
 
 3. lets the configuration tell where a replica is reached that has moved: each says so whenever it
    begins to follow. Of one whose own file tells only where it listens, the files of the others do:
-   `found_out`.
+   `_missing_addresses`.
 
 All are safe whenever they are proposed. They are not done while a replica of the first release is
 a member, or is away and may be one: it does not know such entries. Who is away can be removed.
@@ -20,7 +20,7 @@ a member, or is away and may be one: it does not know such entries. Who is away 
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -31,6 +31,7 @@ from coord.consensus.node import Backlogged, Node, NotLeading
 from coord.consensus.role import Flow
 from coord.lazy import lazy_pattern
 from coord.operations.ensemble import is_for_listening, server_line
+from coord.operations.machine import StateMachine
 from coord.operations.reconfiguration import (
     WrongChangeError,
     moved,
@@ -39,6 +40,7 @@ from coord.operations.reconfiguration import (
     readmitted,
 )
 from coord.quorums import parse
+from coord.replica.driver import ReplicaSettings
 from coord.replica.links import Links
 from coord.replica.messages import ChangeReply, ChangeRequest, MemberAddresses
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, Settings
@@ -89,24 +91,13 @@ class Changes:
     """The changes of one replica's ensemble."""
 
     def __init__(
-        self,
-        node: Node,
-        rivals: Mapping[int, int],
-        *,
-        readmits: bool,
-        silence_ms: int,
-        tell: Callable[[str], None],
+        self, node: Node, links: Links, settings: ReplicaSettings, tell: Callable[[str], None]
     ) -> None:
-        """`readmits`: whether lost disks are taken back by themselves. `tell` takes a line.
-
-        `rivals`: the disks that came beside those of connected replicas.
-
-        `silence_ms`: who has not answered for so long is away, and so is who is not linked.
-        """
         self._node = node
-        self._rivals = rivals
-        self._readmits = readmits
-        self._silence_ms = silence_ms
+        self._links = links
+        self._settings = settings
+        self._silence_ms = settings.node.election_ms
+        """A member that has not answered for this long is away."""
         self._tell = tell
         self._heard: dict[int, tuple[int, int]] = {}
         """The disk of each member that answers, and since when."""
@@ -121,16 +112,20 @@ class Changes:
         self._asked.append((replica, request, now_ms))
 
     def answers(
-        self, now_ms: int, version: int, levels: Mapping[int, int]
+        self, machine: StateMachine, applied_index: int, now_ms: int
     ) -> Iterator[tuple[int, ChangeReply]]:
         """Answer one after the other, each with the replica that it goes to.
-
-        `levels`: of the members that may not know such entries; 0 where one is away.
 
         A change waits a while for the end of the one before it, which its client may have been told
         of already, or which nobody asked for. If that has removed this leader, the next one is to
         be asked.
         """
+        newest = self._node.configuration
+        if newest is not None and applied_index < newest.index <= self._node.commit_index:
+            return  # a request's version is checked against the state, which lacks this one
+        version, levels = machine.configuration_version, {}
+        if machine.settings.format_level < SEVENTH_RULES:
+            levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
         while self._asked:
             replica, request, since_ms = self._asked[0]
             if self._is_removed and request.opcode == OpCode.RECONFIG:
@@ -143,14 +138,14 @@ class Changes:
             if _is_change(request) and not self._node.want_log():
                 return
             self._asked.popleft()
-            yield replica, self.answer(request, now_ms, version, levels)
+            yield replica, self._answer(request, now_ms, version, levels)
 
     @property
     def _is_removed(self) -> bool:
         """Whether this leader only waits for somebody who takes over."""
         return self._node.is_settled and not self._node.membership.is_voter
 
-    def answer(
+    def _answer(
         self, request: ChangeRequest, now_ms: int, version: int, levels: Mapping[int, int]
     ) -> ChangeReply:
         """Carry out what a client asked for; `version` is that of the configuration's znode."""
@@ -304,10 +299,10 @@ class Changes:
             replica: disk_id
             for replica, disk_id in self._disks().items()
             if now_ms - self._heard[replica][1]
-            >= (RIVAL_STEADY_MS if self._rivals.get(replica) == disk_id else STEADY_MS)
+            >= (RIVAL_STEADY_MS if self._links.rivals.get(replica) == disk_id else STEADY_MS)
         }
         wanted = promoted(node.configuration, self._disks())
-        if wanted is None and self._readmits:
+        if wanted is None and self._settings.readmits:
             wanted = readmitted(node.configuration, steady)
         if wanted is not None:
             self._attempt(wanted)
@@ -316,6 +311,42 @@ class Changes:
             wanted = moved(node.configuration, places)
             if wanted is not None and self._attempt(wanted):
                 self._placed.clear()
+
+    def raise_level(self) -> None:
+        """Propose the newest format level that all members know, if it is above the present one.
+
+        Each member names its level in its Hello. The new level applies from its entry on, at every
+        replica. There is no way back: a release that does not know the level exits with one line.
+        """
+        node = self._node
+        configuration = node.configuration  # the newest in the log, also while it is not committed
+        if configuration is None or not node.may_change:
+            return
+        settings = jute.decode_all(Settings, configuration.settings)
+        level = min([FORMAT_LEVEL, *self._levels().values()])
+        if level > settings.format_level and node.want_log():
+            newer = jute.encode(attrs.evolve(settings, format_level=level))
+            with contextlib.suppress(ChangeRefusedError):  # who is just back may be behind: later
+                node.change(attrs.evolve(configuration.alone, settings=newer))
+
+    def _levels(self) -> dict[int, int]:
+        """Return the newest format level that each other member knows; 0 if it has no link."""
+        return {
+            member: link.level if (link := self._links.ready.get(member)) is not None else 0
+            for member in self._node.membership.others
+        }
+
+    def address_messages(self, leader: int, level: int, *, own: bool) -> list[object]:
+        """Return what tells the leader the addresses in this replica's file (rule 3).
+
+        `own` includes this replica's address. A leader of the first release would understand none.
+        """
+        link = self._links.ready.get(leader)
+        if not leader or level < SEVENTH_RULES or (link is not None and link.level < SEVENTH_RULES):
+            return []
+        current = self._node.configuration
+        others = current and _missing_addresses(current, self._settings.node.members)
+        return [each for each in (self._settings.addresses if own else None, others) if each]
 
     def _attempt(self, configuration: Configuration) -> bool:
         """Propose it; if that cannot be now, the next look may find more of them in contact."""
@@ -349,67 +380,9 @@ class Changes:
         }
 
 
-class PendingChanges:
-    """What clients here have asked of the ensemble itself: other members, quorums, settings.
-
-    It goes to the leader and is answered when the configuration that it led to is applied here.
-    When the leader changes meanwhile, the outcome is not known: the connection is cut, as by
-    ZooKeeper. But a leader that was removed says what it leaves to the next one.
-    """
-
-    def __init__(self) -> None:
-        self.are_new = False
-        """Whether `take` has something."""
-        self._asked: list[tuple[Any, bytes]] = []
-        self._token = 0
-        self._waiting: dict[int, tuple[Any, bytes]] = {}
-        """Those that the leader has, by token."""
-        self.answered: list[tuple[Any, ChangeReply]] = []
-        """Slot and reply, until the entry is applied that it names: `passed` has them."""
-
-    def add(self, request: Any, body: bytes) -> None:
-        """A client asks."""
-        self._asked.append((request, body))
-        self.are_new = True
-
-    def take(self) -> list[ChangeRequest]:
-        """Return what the leader is to be asked; `passed` or `lose` give the requests back."""
-        messages = []
-        for request, body in self._asked:
-            self._token += 1
-            self._waiting[self._token] = request, body
-            messages.append(ChangeRequest(self._token, request.opcode, body))
-        self._asked.clear()
-        self.are_new = False
-        return messages
-
-    def replied(self, reply: ChangeReply) -> None:
-        """The leader has answered."""
-        asked = self._waiting.pop(reply.token, None)
-        if asked is not None and reply.error == ConnectionLoss.code:
-            self._asked.append(asked)
-        elif asked is not None:
-            self.answered.append((asked[0], reply))
-
-    def ask_again(self) -> None:
-        """What a leader has left to the next one: by now that may be another."""
-        self.are_new = bool(self._asked)
-
-    def passed(self, applied: int) -> list[tuple[Any, ChangeReply]]:
-        """Slot and reply of what can be answered where so much is applied."""
-        done = [each for each in self.answered if each[1].index <= applied]
-        self.answered = [each for each in self.answered if each[1].index > applied]
-        return done
-
-    def lose(self) -> list[Any]:
-        """Another replica leads, or the link was lost: return whose outcome nobody knows."""
-        lost = [request for request, _rest in (*self._waiting.values(), *self.answered)]
-        self._waiting.clear()
-        self.answered.clear()
-        return lost
-
-
-def found_out(ruling: Configuration, known: Iterable[EnsembleMember]) -> ChangeRequest | None:
+def _missing_addresses(
+    ruling: Configuration, known: Iterable[EnsembleMember]
+) -> ChangeRequest | None:
     """Return what tells the leader addresses that the ensemble lacks, and this file has.
 
     Who founds an ensemble may know of itself only where it listens, as by the files that people
@@ -455,36 +428,9 @@ def _dialed(ruling: str, own: str) -> str:
     return own if is_better else ruling
 
 
-def levels_of(node: Node, links: Links) -> dict[int, int]:
-    """Return the newest rules that each other member knows; 0 where one is away."""
-    return {
-        member: link.level if (link := links.ready.get(member)) is not None else 0
-        for member in node.membership.others
-    }
-
-
 def _is_change(request: ChangeRequest) -> bool:
     """Whether an entry is to be appended; else a client asks, or wants another leader."""
     if request.opcode == OpCode.RECONFIG:
         return True
     asked, _ = jute.decode(AlterRequest, request.request)
     return asked.wanted != _NOTHING and not asked.is_trial
-
-
-def raise_level(node: Node, links: Links) -> None:
-    """Leader: put into force the newest rules for the log that all members know, if they are newer.
-
-    While replicas of two releases work together, the older rules hold for all. Once every member
-    knows newer ones, as each says when it is linked, they come into force by an entry of the log:
-    from that entry on all replicas apply them, whenever they come to it. There is no way back: a
-    release that does not know the rules in force ends with one line.
-    """
-    configuration = node.configuration  # the newest in the log, also while it is not committed
-    if configuration is None or not node.may_change:
-        return
-    settings = jute.decode_all(Settings, configuration.settings)
-    level = min([FORMAT_LEVEL, *levels_of(node, links).values()])
-    if level > settings.format_level and node.want_log():
-        newer = jute.encode(attrs.evolve(settings, format_level=level))
-        with contextlib.suppress(ChangeRefusedError):  # who is just back may be behind: later
-            node.change(attrs.evolve(configuration.alone, settings=newer))

@@ -11,12 +11,15 @@ What a connection holds is written here alone; others read it, and call what say
 """
 
 from collections import deque
+from collections.abc import Sequence
 from typing import Final
+
+from librt.strings import read_i32_be
 
 from coord.operations.batch import operation_head
 from coord.operations.context import Caller
 from coord.replica.outbox import NOWHERE, Outbox, SlicedReply, Transport
-from coord.wire.connection import ServerConnection
+from coord.wire.connection import ServerConnection, ServerEvent
 from coord.wire.frames import FRAME_BYTES_MAX, encode_reply
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
@@ -31,8 +34,6 @@ PARKED_BYTES: Final = 1 << 10
 OUTBOX_PAUSE_BYTES: Final = 256 << 10
 """With this much unsent, requests of the connection are parked: the kernel holds more than enough
 to keep any network busy."""
-OWED_BYTES_MAX: Final = 1 << 20
-"""About how long the answers to reads between writes may be, for they cannot wait to be taken."""
 OUTBOX_STOP_BYTES: Final = 4 << 20
 """With this much it is not read from: what is parked adds nothing, but pings and events do."""
 
@@ -47,18 +48,6 @@ CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 
 class InFlightRequest:
     """A request whose answer is not known yet."""
-
-    __slots__ = (
-        "answer",
-        "audited",
-        "connection",
-        "opcode",
-        "reads_bytes",
-        "reply",
-        "since_ms",
-        "size",
-        "xid",
-    )
 
     def __init__(
         self, connection: "Connection", xid: int, opcode: int, since_ms: int, size: int
@@ -81,38 +70,6 @@ class InFlightRequest:
 
 class Connection(Outbox):
     """State of one client connection; the driver moves its bytes."""
-
-    __slots__ = (
-        "accepts_read_only",
-        "address",
-        "attachment",
-        "caller",
-        "closed",
-        "ending",
-        "head",
-        "heard_ms",
-        "is_local",
-        "is_read_only",
-        "last_operation",
-        "lease_lost_ms",
-        "long_bytes",
-        "longest_write",
-        "opened_ms",
-        "owed_bytes",
-        "parked",
-        "parking",
-        "paused",
-        "protocol",
-        "queue",
-        "queue_bytes",
-        "received_count",
-        "resumed_zxid",
-        "session_id",
-        "stops",
-        "sync",
-        "timeout_ms",
-        "unread_bytes",
-    )
 
     def __init__(
         self,
@@ -215,22 +172,23 @@ class Connection(Outbox):
         """Its client shows life by other means than by what is read from it."""
         self.heard_ms = now_ms
 
-    def hear(self, now_ms: int) -> bool:
-        """Something has come of its client; False: too late, so it is cut (rule 5 of `clients`)."""
-        if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
-            self.abort()
-            return False
-        self.heard_ms = now_ms
-        return True
-
     # ------------------------------------------------------------------------------- its requests
 
-    def begin(self, opcode: int) -> None:
-        """A request is looked at."""
-        self.received_count += 1
-        self.last_operation = opcode
+    def receive(self, data: bytes, now_ms: int) -> Sequence[ServerEvent]:
+        """Return the requests that these bytes complete; raises FrameError."""
+        if self.ending:
+            return []
+        if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
+            self.abort()  # rule 5 of `clients`
+            return []
+        self.heard_ms = now_ms
+        events = self.protocol.receive(data)
+        if events and type(last := events[-1]) is bytes:
+            self.received_count += len(events)
+            self.last_operation = read_i32_be(last, 4)
+        return events
 
-    def count_anew(self) -> tuple[int, int]:
+    def reset_counts(self) -> tuple[int, int]:
         """Count requests and replies from 0; return how many there were."""
         counted = self.received_count, self.sent_count
         self.received_count = self.sent_count = self.last_operation = 0
@@ -326,7 +284,6 @@ class Connection(Outbox):
         self.parking = True
         self.parked.appendleft(frame)
         self.queue_bytes += len(frame) + PARKED_BYTES
-        self.received_count -= 1
 
     def park_reads(self) -> bool:
         """Keep the reads for later that no request stands behind; whether none is left then.
@@ -361,10 +318,10 @@ class Connection(Outbox):
 
     # ------------------------------------------------------------------------------- how it ends
 
-    def finish(self) -> None:
+    def finish(self, fault: str = "") -> None:
         """Hear no more of its client, and close once everything is sent."""
         self.ending = True
-        super().finish()
+        super().finish(fault)
 
     def abort(self) -> None:
         """Forget what was asked, and close without sending what is left."""
@@ -424,6 +381,36 @@ class Connection(Outbox):
         self.transport = NOWHERE
         self.caller.watcher = None
         self.caller.deliver = _unheard
+
+
+class SessionActivity:
+    """The sessions that are connected to one replica, and the news for its `SessionTracker`."""
+
+    def __init__(self) -> None:
+        self.connections: dict[int, Connection] = {}
+        self.heard: set[int] = set()
+        self.attached: set[int] = set()
+        self.ended: set[int] = set()
+        """The tracker empties these three sets."""
+
+    def attach(self, session_id: int, attachment: int) -> None:
+        """Note a session's new attachment, and cut its older connection."""
+        self.attached.add(session_id)
+        self.heard.discard(session_id)
+        connection = self.connections.get(session_id)
+        if connection is None:
+            return
+        if connection.attachment == attachment:  # a local session was upgraded
+            self.heard.add(session_id)
+        else:
+            del self.connections[session_id]
+            connection.abort()
+
+    def keep_alive(self, session_id: int, now_ms: int) -> None:
+        """Count a session as heard, though nothing was read from its client."""
+        self.heard.add(session_id)
+        if (connection := self.connections.get(session_id)) is not None:
+            connection.keep_alive(now_ms)
 
 
 def host_of(address: str) -> str:

@@ -30,10 +30,14 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.node import Node
 from coord.replica.links import Links
 from coord.replica.messages import TreeRequest, encode
-from coord.replica.transfers import Transfers
+from coord.replica.transfers import SnapshotStore
 
 WAIT_MS: Final = 2000
 """So long at the most; reports come every 100 ms."""
+
+
+class StateDiffersError(Exception):
+    """This replica's state differs from the ensemble's, and must not be served."""
 
 
 class DivergenceCheck:
@@ -92,28 +96,23 @@ ASK_EVERY_MS: Final = 500
 class Reload:
     """One replica's reload, needed or not."""
 
-    def __init__(self, node: Node, links: Links, transfers: Transfers) -> None:
+    def __init__(self, node: Node, links: Links, trees: SnapshotStore, *, is_needed: bool) -> None:
         self._node = node
         self._links = links
-        self._transfers = transfers
-        self.is_needed = False
+        self._trees = trees
+        self.is_needed = is_needed
         self._received: InstalledSnapshot | None = None
         self._asked_ms = -ASK_EVERY_MS
-
-    def begin(self) -> None:
-        """There is no state to be trusted."""
-        self.is_needed = True
-        self._node.abstain(abstains=True)
-        self._transfers.tree_received = self._take
+        if is_needed:
+            node.abstain(abstains=True)
 
     def end(self) -> None:
         """A trusted state is in place."""
         self.is_needed = False
         self._received = None
         self._node.abstain(abstains=False)
-        self._transfers.tree_received = self._node.snapshot_received
 
-    def tick(self, now_ms: int, leader: int) -> InstalledSnapshot | None:
+    def tick(self, now_ms: int, leader: int, *, is_receiving: bool) -> InstalledSnapshot | None:
         """Ask the leader (0: there is none); the tree that is to be trusted now, or None."""
         received = self._received
         if received is not None:
@@ -123,13 +122,14 @@ class Reload:
                 self._discard(received)  # the log has changed
             return None
         is_due = now_ms - self._asked_ms >= ASK_EVERY_MS
-        if leader and is_due and not self._transfers.is_receiving:
+        if leader and is_due and not is_receiving:
             self._asked_ms = now_ms
             self._links.send(leader, encode(TreeRequest(self._node.base_index)))
         return None
 
-    def _take(self, snapshot: InstalledSnapshot) -> None:
-        if not self._node.holds(snapshot):
+    def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
+        """Keep a complete snapshot for the reload (D4), or leave it to consensus (D5)."""
+        if not (self.is_needed and self._node.holds(snapshot)):
             self._node.snapshot_received(snapshot)
             return
         if self._received is not None:
@@ -138,4 +138,4 @@ class Reload:
 
     def _discard(self, snapshot: InstalledSnapshot) -> None:
         self._received = None
-        self._transfers.discard(snapshot.name)
+        self._trees.discard(snapshot.name)

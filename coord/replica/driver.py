@@ -3,6 +3,8 @@
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
+import attrs
+
 from coord.consensus.log import HardState, LogPosition, LogReader
 from coord.consensus.settings import NodeSettings
 from coord.frozen import frozen
@@ -19,6 +21,34 @@ Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
 
 
 @frozen(kw_only=True)
+class ClientLimits:
+    """What a replica allows its clients. Where the default is 0, that means no limit."""
+
+    session_timeouts_ms: tuple[int, int] | None = None
+    """The shortest and the longest; None: 2 and 20 ticks, as in ZooKeeper."""
+    require_auth: frozenset[str] = frozenset()
+    """A client must authenticate by one of these schemes, if there are any."""
+    local_sessions: str = "off"
+    """One of `coord.replica.local_sessions.MODES`."""
+    outstanding_max: int = 0
+    """Pending writes of all clients."""
+    request_bytes_max: int = FRAME_BYTES_MAX
+    """A client that sends a longer request is cut off."""
+    connects_max: int = 0
+    """Session requests in one burst."""
+    connects_per_s: int = 1000
+    """Session requests per second after such a burst."""
+    connections_per_host: int = 0
+    abandoned_max: int = 100_000
+    """Sessions that clients have left behind. Each takes about 800 bytes at the leader."""
+    memory_bytes_max: int = 1 << 30
+    """For all connections: half of what the manual asks for, or five million watches."""
+    busy_ms: int = 10
+    """A round that has taken this long applies no further entry, and gives no client a second
+    costly read."""
+
+
+@frozen(kw_only=True)
 class ReplicaSettings:
     """What a replica goes by: its file."""
 
@@ -26,8 +56,7 @@ class ReplicaSettings:
     """Its part in consensus."""
     tick_ms: int
     """Unit of session timeouts; half of it is the lease L."""
-    session_timeouts_ms: tuple[int, int] | None = None
-    """The shortest and the longest; None: 2 and 20 ticks."""
+    limits: ClientLimits = attrs.Factory(ClientLimits)
     addresses: MemberAddresses | None = None
     """Where it is reached; None: as the configuration says."""
     joins: bool = False
@@ -40,27 +69,10 @@ class ReplicaSettings:
     """Who else is one here, by certificate or login."""
     begin_login: Callable[[bytes], Login] | None = None
     """Begins a client's login by SASL, by its first token; None: nobody can."""
-    require_auth: frozenset[str] = frozenset()
-    """Schemes by one of which its clients must show who they are; none: they need not."""
-    local_sessions: str = "off"
-    """What new sessions are: one of `coord.replica.local_sessions.MODES`."""
-    outstanding_max: int = 0
-    """Writes of its clients that may wait to be applied; 0: as many as their bytes allow."""
-    request_bytes_max: int = FRAME_BYTES_MAX
-    """Who sends a longer request is cut off."""
-    connects_max: int = 0
-    """Clients that may ask for a session at once; 0: all that come."""
-    connects_per_s: int = 1000
-    """So many more in each second after that."""
-    connections_per_host: int = 0
-    """So many clients of one host may be connected; 0: all that come."""
     audit: Audit | None = None
     """Takes what is told of each write of its clients; None: nothing is."""
     budget: Budget = BUDGET
     """The same at all replicas; a simulation has a smaller one."""
-    busy_ms: int = 10
-    """A round that has taken so long begins no further entry, and no further costly read of a
-    client that has had one."""
 
 
 @frozen(kw_only=True)

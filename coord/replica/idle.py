@@ -1,68 +1,69 @@
-"""An idle replica: its clients only ping, and nothing is written. It wakes as seldom as it may.
+"""Lets an idle replica wake as rarely as possible: its clients only ping, and nothing is written.
 
 Rules:
 
 1. A replica is idle when it has had no work for `election_ms`. Any work ends that at once.
-2. An idle replica has no timer of its own in the ordinary course. It ticks, and reports, when the
-   leader's heartbeat is sent or comes.
-3. The report of an idle replica says how long it can go without a heartbeat: two fifths of
-   `election_ms` and of its lease at most, so both outlast a heartbeat that is late.
-4. The leader stretches the interval of its heartbeats to what it and every linked replica allow.
-   A replica that has not said so allows nothing: it catches up, or runs an older release.
+2. An idle replica normally needs no timer of its own. It ticks and reports whenever it sends or
+   receives the leader's heartbeat.
+3. An idle replica reports how long it can go without a heartbeat: at most two fifths of
+   `election_ms` and of its lease, so that both outlast a late heartbeat.
+4. The leader stretches its heartbeat interval to what it and every linked replica allow. A replica
+   that has not reported this allows no stretching: it is catching up, or runs an older release.
 
-Followers wait no longer for a silent leader than ever, so fail-over takes no longer.
+Followers wait as long for a silent leader as they always do, so fail-over takes no longer.
 """
 
 from coord.consensus.node import Node
 from coord.consensus.settings import IDLE_HEARTBEATS, NodeSettings
-from coord.replica.clients import Clients
+from coord.replica.leases import ReplicaLease
 from coord.replica.links import Links
 
 
 class Idleness:
-    """Whether one replica is idle, and how often the ensemble's heartbeats come then."""
+    """Whether one replica is idle, and which heartbeat interval the ensemble allows."""
 
-    def __init__(self, settings: NodeSettings, node: Node, clients: Clients, links: Links) -> None:
+    def __init__(
+        self, settings: NodeSettings, node: Node, lease: ReplicaLease, links: Links
+    ) -> None:
         self._settings = settings
         self._node = node
-        self._clients = clients
+        self._lease = lease
         self._links = links
-        longest_ms = min(settings.election_ms, clients.lease.window_ms) * 2 // 5
+        longest_ms = min(settings.election_ms, lease.duration_ms) * 2 // 5
         heartbeat_ms = settings.heartbeat_ms
         self.interval_ms = max(heartbeat_ms, min(IDLE_HEARTBEATS * heartbeat_ms, longest_ms))
-        """So long this replica can go without a heartbeat while it is idle (rule 3)."""
+        """How long this replica can go without a heartbeat while it is idle (rule 3)."""
         self.is_idle = False
         self._worked_ms = 0
-        self._index = 0
-        """Where the log ended at the last look."""
-        self._deadline_ms = 0
-        """The node's deadline at the last look: each heartbeat moves it."""
+        self._index = self._deadline_ms = 0
+        """The log's end and the node's deadline after the last round; a heartbeat moves that."""
         self._allowed_ms: dict[int, int] = {}
-        """Leader: what the newest report of each replica allows."""
+        """At the leader: the interval that each replica's newest report allows."""
 
     @property
     def had_heartbeat(self) -> bool:
-        """Whether a heartbeat was sent, or has come, since the last look (rule 2)."""
+        """Whether a heartbeat was sent or received since the last round (rule 2)."""
         return self._node.deadline_ms != self._deadline_ms
 
     @property
     def allowed_ms(self) -> int:
-        """What this replica's report allows (rule 3)."""
+        """The interval for this replica's report (rule 3)."""
         return self.interval_ms if self.is_idle else 0
 
     def reported(self, peer: int, allowed_ms: int) -> None:
-        """A report has come."""
+        """Take the interval from a peer's report."""
         self._allowed_ms[peer] = allowed_ms
 
-    def link_changed(self, peer: int) -> None:
-        """A link has come or gone: that is work, and the peer may be another process now."""
+    def link_changed(self, peer: int, now_ms: int) -> None:
+        """Count a new or lost link as work; the peer may be another process now."""
         self._allowed_ms.pop(peer, None)
-        self._worked_ms = self._clients.now_ms
+        self._worked_ms = now_ms
 
-    def look(self, now_ms: int) -> None:
-        """Judge at the end of a round (rule 1), and set the pace of the heartbeats (rule 4)."""
+    def end_round(self, now_ms: int, *, has_requests: bool) -> None:
+        """Decide whether the replica is idle (rule 1), and set the heartbeat interval (rule 4)."""
         node, was_idle = self._node, self.is_idle
-        if self._has_work(now_ms):
+        has_work = has_requests or node.last_index != self._index or not node.is_idle
+        if has_work or not self._lease.holds(now_ms):
             self._worked_ms, self._index = now_ms, node.last_index
         self.is_idle = now_ms - self._worked_ms >= self._settings.election_ms
         if self.is_idle or was_idle:
@@ -71,10 +72,3 @@ class Idleness:
                 interval_ms = min(interval_ms, self._allowed_ms.get(peer, 0))
             node.pace(max(interval_ms, self._settings.heartbeat_ms))
             self._deadline_ms = node.deadline_ms
-
-    def _has_work(self, now_ms: int) -> bool:
-        node, clients = self._node, self._clients
-        if clients.asked_ms == now_ms or node.last_index != self._index or not node.is_idle:
-            return True
-        waits = clients.origin.pending or clients.admission.waiting or clients.back_pressure.waiting
-        return bool(waits) or not clients.lease.holds(now_ms)

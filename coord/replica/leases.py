@@ -1,125 +1,118 @@
-"""Leases and read barriers: when a replica answers at once, and when it asks the leader first.
+"""Leases and read barriers: when a replica may answer at once, and when it asks the leader first.
 
-Every heartbeat a replica sends a report with its own clock h. The leader echoes h only while a
-set of voters that meets every election quorum has lately answered its heartbeats. With
-L = half a tick, pings are answered while now - h <= L. The leader expires a silent replica's
-sessions only T + L after that replica's last report, so whoever got a ping reply for a ping sent
-at t holds its session until t + T at least. So does whoever got the reply to a write: it either
-came through the leader, behind a report, or was offered to all voters under the same lease.
+With every heartbeat a replica sends the leader a report that bears the replica's own time h. The
+leader echoes h only if voters that intersect every election quorum have recently answered its
+heartbeats. The replica answers pings while now - h <= L, where L is half a tick.
+
+The leader expires the sessions of a silent replica no earlier than T + L after that replica's last
+report, where T is the session timeout. So a client whose ping, sent at t, was answered holds its
+session until t + T at least. The same is true of an answered write: it either went through the
+leader, behind a report, or was offered to all voters under the same lease.
 """
 
-from typing import Any, Final
+from typing import Final
 
 from coord.replica.connections import Connection, InFlightRequest
 
 NEVER: Final = -(1 << 62)
 """A time before all others."""
 
+Sync = tuple[InFlightRequest, bytes]
+"""A request that waits for a read barrier, and the body of its reply."""
+
 
 class ReplicaLease:
-    """The newest of this replica's reports that the leader has echoed."""
+    """The time of this replica's newest report that the leader has echoed."""
 
-    __slots__ = ("echoed_ms", "window_ms")
+    __slots__ = ("duration_ms", "echoed_ms")
 
-    def __init__(self, window_ms: int) -> None:
-        self.window_ms = window_ms
+    def __init__(self, duration_ms: int) -> None:
+        self.duration_ms = duration_ms
         self.echoed_ms = NEVER
 
     def echo(self, sent_ms: int) -> None:
-        """The leader gave back a report's time (ms, this replica's clock)."""
+        """Renew the lease: the leader has echoed the report that was sent at `sent_ms`."""
         self.echoed_ms = max(self.echoed_ms, sent_ms)
 
     def holds(self, now_ms: int) -> bool:
         """Whether pings may be answered now."""
-        return now_ms - self.echoed_ms <= self.window_ms
+        return now_ms - self.echoed_ms <= self.duration_ms
 
 
 class ReadBarriers:
-    """The syncs of one replica's clients: answered when what was acknowledged is applied.
+    """The syncs and late pings that wait until this replica has applied all earlier commits.
 
-    One question to the leader is out at a time. Those who come meanwhile wait for the next one,
-    since a barrier holds only for what was acknowledged before it was asked.
+    The replica asks the leader for one barrier at a time. Syncs that arrive meanwhile wait for the
+    next one, because a barrier covers only what was committed before it was asked for.
+
+    A ping is late if it arrives while the replica has no lease. Its reply must wait for proof that
+    the session has survived:
+
+    1. The leader echoes a report that was sent after the ping arrived, and so listed its session.
+       From then on the leader counts the session as heard.
+    2. A barrier passes after that echo. An earlier expiry would have been applied by then, and
+       would have cut the connection.
     """
 
-    __slots__ = ("_asked", "_confirmed", "_token", "_waiting", "sent_ms")
+    __slots__ = ("_asked", "_confirmed", "_pings", "_sent_ms", "_token", "waiting")
 
-    def __init__(self, start: int = 0) -> None:
-        """`start`: which of the replica's process starts this is; no token is used twice."""
-        self._waiting: list[tuple[Any, bytes]] = []
-        self._asked: list[tuple[Any, bytes]] = []
+    def __init__(self, start: int) -> None:
+        """`start` numbers the replica's process, so that no token is used twice."""
+        self._pings: dict[Connection, InFlightRequest] = {}
+        self.waiting: list[Sync] = []
+        self._asked: list[Sync] = []
+        self._confirmed: list[tuple[int, list[Sync]]] = []
         self._token = start << 32
-        self._confirmed: list[tuple[int, list[tuple[Any, bytes]]]] = []
-        self.sent_ms = 0
+        self._sent_ms = 0
 
-    def add(self, request: Any, body: bytes) -> None:
-        """A client asks; `request` and `body` come back from `passed`."""
-        self._waiting.append((request, body))
+    def add(self, request: InFlightRequest, body: bytes) -> None:
+        """Take a sync; `passed` returns it."""
+        self.waiting.append((request, body))
 
-    @property
-    def outstanding(self) -> bool:
-        """Whether a question is out."""
-        return bool(self._asked)
+    def add_ping(self, request: InFlightRequest) -> None:
+        """Take a late ping. One reply serves all late pings of a connection."""
+        self._pings.setdefault(request.connection, request)
+
+    def forget(self, connection: Connection) -> None:
+        """Drop the late ping of a closed connection."""
+        self._pings.pop(connection, None)
+
+    def tick(self, lease: ReplicaLease, now_ms: int) -> None:
+        """Let the late pings that the leader has heard of wait for a barrier."""
+        if not self._pings or not lease.holds(now_ms):
+            return
+        for connection, request in list(self._pings.items()):
+            if request.since_ms < lease.echoed_ms:
+                del self._pings[connection]
+                self.add(request, b"")
 
     def ask(self, now_ms: int) -> int | None:
-        """The token of a question to put to the leader now; None: nothing to ask."""
-        if self._asked or not self._waiting:
+        """Return the token of a barrier to ask the leader for now, if any."""
+        if self._asked or not self.waiting:
             return None
-        self._asked, self._waiting = self._waiting, []
+        self._asked, self.waiting = self.waiting, []
         self._token += 1
-        self.sent_ms = now_ms
+        self._sent_ms = now_ms
         return self._token
 
+    def is_lost(self, now_ms: int, after_ms: int) -> bool:
+        """Whether the leader has left the question unanswered for more than `after_ms`."""
+        return bool(self._asked) and now_ms - self._sent_ms > after_ms
+
     def ask_again(self) -> None:
-        """The question may be lost, or the leader is another one: it must be put anew."""
-        self._waiting = self._asked + self._waiting
+        """Withdraw the question, because it may be lost or the leader has changed."""
+        self.waiting = self._asked + self.waiting
         self._asked = []
 
     def confirmed(self, token: int, index: int) -> None:
-        """The leader's answer: wait until `index` is applied. Old answers are ignored."""
+        """Take the leader's answer: the barrier is at `index`. Old answers are ignored."""
         if token == self._token and self._asked:
             self._confirmed.append((index, self._asked))
             self._asked = []
 
-    def passed(self, applied_index: int) -> list[tuple[Any, bytes]]:
-        """Those whose barrier lies at or below what is applied here."""
-        done: list[tuple[Any, bytes]] = []
+    def passed(self, applied_index: int) -> list[Sync]:
+        """Remove and return the requests whose barrier is applied."""
+        done: list[Sync] = []
         while self._confirmed and self._confirmed[0][0] <= applied_index:
             done.extend(self._confirmed.pop(0)[1])
         return done
-
-
-class LatePings:
-    """The pings that came without a lease, one for each connection: answered late, or never.
-
-    Such a ping must not be answered before it is certain that the session lived on. So, in this
-    order:
-
-    1. the lease is back by the echo of a report that was sent after the ping came, and so showed
-       its session: from then on the leader counts the session as heard;
-    2. a read barrier after that has passed: whatever ended the session before has been applied
-       here, and would have cut the connection.
-    """
-
-    __slots__ = ("_barriers", "_lease", "_waiting")
-
-    def __init__(self, lease: ReplicaLease, barriers: ReadBarriers) -> None:
-        self._lease = lease
-        self._barriers = barriers
-        self._waiting: dict[Connection, InFlightRequest] = {}
-
-    def keep(self, request: InFlightRequest) -> None:
-        """A ping came without a lease; one that waits already stands for both."""
-        self._waiting.setdefault(request.connection, request)
-
-    def forget(self, connection: Connection) -> None:
-        """The connection is gone."""
-        self._waiting.pop(connection, None)
-
-    def tick(self, now_ms: int) -> None:
-        """Ask the barrier for those of which the leader knows by now."""
-        if not self._waiting or not self._lease.holds(now_ms):
-            return
-        for connection, request in list(self._waiting.items()):
-            if request.since_ms < self._lease.echoed_ms:
-                del self._waiting[connection]
-                self._barriers.add(request, b"")

@@ -21,7 +21,7 @@ before. What either has acknowledged must not be lost, in whatever order they st
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import attrs
 
@@ -118,9 +118,9 @@ class Link:
 
     def hear(self, now_ms: int) -> None:
         """A message has come."""
-        self.heard_ms = now_ms
+        self.heard_ms = self.quiet_since_ms = now_ms
         self.unanswered_bytes = 0
-        self.excuse(now_ms)
+        self.is_asked = self.is_silent = False
 
     def excuse(self, now_ms: int) -> None:
         """Silence until now says nothing against this link."""
@@ -208,7 +208,7 @@ class Links:
         self._node = node
         self._own_id, self._birth = node.disk
         self._warn = warn
-        self._rollback_guard = RollbackGuard()
+        self.rollback_guard = RollbackGuard()
         self._refused_by: set[int] = set()
         self.refusals: dict[int, str] = {}
         """Why others have no link to this replica, in their words."""
@@ -234,7 +234,7 @@ class Links:
         """Somebody has opened a link to this side."""
         return Link(transport, 0)
 
-    def greeted(self, link: Link, message: Any) -> Link | None:
+    def greeted(self, link: Link, message: object) -> bool:
         """Judge the first message of a link.
 
         Returns the link when it has become ready (replacing an older one to the same peer, which
@@ -243,18 +243,18 @@ class Links:
         """
         if isinstance(message, LinkRefusal):
             self.refused(link, message)
-            return None
+            return False
         if not isinstance(message, Hello):
             reason = f"{_place(link)} did not begin with a Hello"
             self._refuse(link, LinkRefusal(reason, RefusalGround.OTHER))
-            return None
+            return False
         objection = self._objection(link, message)
         if objection is not None:
             if objection.ground == RefusalGround.FOREIGN:
                 is_replaced = message.serves and has_replaced(message.ensemble, self._node.ensemble)
                 self._meet_foreign(message.sender, is_replaced=is_replaced)
             self._refuse(link, objection)
-            return None
+            return False
         if not link.dialed:
             link.peer = message.sender
             self._greet(link)
@@ -270,7 +270,7 @@ class Links:
         self._refused_by.discard(link.peer)
         self.refusals.pop(link.peer, None)
         self.mute.discard(link.peer)
-        return link
+        return True
 
     def refused(self, link: Link, refusal: LinkRefusal) -> None:
         """The other side does not accept this one; it may say so behind its own Hello.
@@ -310,8 +310,9 @@ class Links:
                     f"all other replicas refuse it ({reason})"
                 )
 
-    def tick(self, now_ms: int) -> None:
+    def tick(self, now_ms: int, level: int) -> None:
         """Forget the refusals of those that say nothing any more: they may be gone."""
+        self.level = level
         for peer, refused_ms in list(self._refused_ms.items()):
             if now_ms - refused_ms > REFUSAL_MS:
                 self.refusals.pop(peer, None)
@@ -331,10 +332,6 @@ class Links:
                 " was restored or rescued, would serve beside it. Stop all replicas, start the one"
                 " that has what you want, and then the others with empty folders"
             )
-
-    def heard(self, link: Link, message: object) -> None:
-        """Take note of what a consensus message says of its sender's disk."""
-        self._rollback_guard.hear(link.peer, message)
 
     def lost(self, link: Link) -> bool:
         """The link's socket is gone; whether it was the ready one of its peer."""
@@ -395,10 +392,10 @@ class Links:
             reason = f"{who} belongs to ensemble {numbers}"
             is_replaced = node.serves and has_replaced(ours, theirs)
             return LinkRefusal(reason, RefusalGround.FOREIGN, is_replaced)
-        known = self._rollback_guard.known(hello.sender, hello.disk_id)
+        known = self.rollback_guard.known(hello.sender, hello.disk_id)
         if known.is_beyond(hello.progress):
             lack = _lack(hello.progress, known)
-            if self._rollback_guard.doubt(hello.sender, hello.disk_id, hello.progress):
+            if self.rollback_guard.doubt(hello.sender, hello.disk_id, hello.progress):
                 reason = f"{who} has said more than its Hello, perhaps since: {lack}"
                 return LinkRefusal(reason, RefusalGround.OTHER)
             reason = f"{who} comes with an older copy of its data folder: {lack}"

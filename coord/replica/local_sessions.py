@@ -21,12 +21,9 @@ Source: org/apache/zookeeper/server/quorum: UpgradeableSessionTracker, QuorumZoo
 """
 
 import hmac
-from collections.abc import Callable
 from typing import Final
 
-from coord import jute
 from coord.frozen import define
-from coord.operations.batch import encode_operation, encode_request, operation_head
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, Internal, UpgradeRequest
 from coord.replica.connections import Connection, InFlightRequest
@@ -46,7 +43,6 @@ LOOK_EVERY_MS: Final = 1000
 """Between two looks for those that are over."""
 AWAY_MS: Final = 2 * LOOK_EVERY_MS
 """With more between them, clients could not be heard, or not be answered (rule 1)."""
-_NOBODY: Final = operation_head(0, 0, ())
 
 
 @define
@@ -67,11 +63,9 @@ class _Known:
 class LocalSessions:
     """Those of one replica."""
 
-    def __init__(self, origin: Origin, attach: Callable[[Connection, Attached], None]) -> None:
-        """`attach` gives a connection its session, and tells the client."""
-        self.mode = OFF
+    def __init__(self, origin: Origin, mode: str) -> None:
+        self.mode = mode
         self._origin = origin
-        self._attach = attach
         self._known: dict[int, _Known] = {}
         self._numbered = 0
         self._looked_ms = 0
@@ -91,8 +85,10 @@ class LocalSessions:
             password_of(settings.password_key, session_id), request.password or b""
         )
 
-    def admit(self, connection: Connection, session_id: int, state: StateMachine) -> bool:
-        """Begin a session, or let its client come back; False: it has to wait (rule 4)."""
+    def admit(
+        self, connection: Connection, session_id: int, state: StateMachine
+    ) -> Attached | None:
+        """Begin a session, or let its client come back; None: it has to wait (rule 4)."""
         if session_id == 0:
             session_id = self._new_id(state)
         else:
@@ -102,11 +98,10 @@ class LocalSessions:
                 known.heard_ms = connection.heard_ms
                 known.awaited = self._origin.next_number
             if self._origin.first_pending < known.awaited:
-                return False
+                return None
         self._known[session_id] = _Known(connection, connection.timeout_ms)
         password = password_of(state.settings.password_key, session_id)
-        self._attach(connection, Attached(session_id, 0, connection.timeout_ms, password))
-        return True
+        return Attached(session_id, 0, connection.timeout_ms, password)
 
     def _new_id(self, state: StateMachine) -> int:
         origin = self._origin
@@ -122,9 +117,8 @@ class LocalSessions:
         if self.mode == KEEP:
             return
         self.end(connection.session_id)
-        body = jute.encode(UpgradeRequest(connection.session_id, connection.timeout_ms))
-        request = encode_request(Internal.UPGRADE, body)
-        self._origin.add(encode_operation(_NOBODY, request), None)
+        request = UpgradeRequest(connection.session_id, connection.timeout_ms)
+        self._origin.submit(Internal.UPGRADE, request)
         connection.upgrade()
 
     def closed(self, connection: Connection) -> None:

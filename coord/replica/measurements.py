@@ -6,16 +6,20 @@ are what the four-letter words call latency.
 """
 
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
 from coord.frozen import frozen
-from coord.replica.digest_log import DigestLog
+from coord.operations.machine import StateMachine
 
 BOUNDS_MS: Final = (0.25, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000)
 """Upper bounds of the buckets; one more, for all that takes longer, has none."""
 SHORT_MS: Final = 256
 """Writes below this are counted by the millisecond."""
+DIGEST_EVERY: Final = 128
+DIGESTS_KEPT: Final = 1024
+"""Operations between two digests for the command `hash`, and digests kept, as in ZooKeeper."""
 
 
 class Durations:
@@ -142,33 +146,40 @@ class RequestCounts:
 class Measurements:
     """The driver fills in what it knows."""
 
-    __slots__ = (
-        "_leaderless_ms",
-        "digests",
-        "disk_use",
-        "elections",
-        "log_syncs",
-        "process",
-        "reset_at",
-        "rounds",
-    )
-
-    def __init__(self) -> None:
+    def __init__(
+        self,
+        process: Callable[[], ProcessStats] = ProcessStats,
+        disk_use: Callable[[], DiskUse] = DiskUse,
+    ) -> None:
+        self.process = process
+        self.disk_use = disk_use
         self.log_syncs = Durations()
         """Durable writes of the log."""
         self.rounds = Latency()
         """Rounds of the loop: what comes meanwhile waits so long before anybody looks at it."""
         self.elections = Durations()
         """How long there was no established leader, each time until there was one."""
-        self.process: Callable[[], ProcessStats] = ProcessStats
-        """Looks at the process."""
-        self.disk_use: Callable[[], DiskUse] = DiskUse
-        """Looks at the files."""
-        self.digests = DigestLog()
-        """What the state was at some operations."""
+        self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_KEPT)
+        """Recent zxids, each with the digest after it."""
+        self._digest_number = -1
         self.reset_at = RequestCounts()
         """So much there had been when an operator let it be counted anew."""
         self._leaderless_ms = -1
+
+    def applied(self, machine: StateMachine) -> None:
+        """Keep the digest after each entry that passes a multiple of DIGEST_EVERY operations.
+
+        All replicas apply the same entries, so an operator can compare their digests.
+        """
+        number = machine.zxid // DIGEST_EVERY
+        if number != self._digest_number:
+            if self._digest_number >= 0:
+                self.digests.append((machine.zxid, machine.digest))
+            self._digest_number = number
+
+    def reset(self, counts: RequestCounts) -> None:
+        """Let the four-letter words count from here on."""
+        self.reset_at = counts
 
     def led_by(self, leader: int, now_ms: int) -> None:
         """Another leader was established; 0: the old one is lost, and none is known."""

@@ -1,30 +1,36 @@
-"""The writes that this replica took from its clients: numbered, kept until applied.
+"""Numbers the writes of this replica's clients, and keeps them until they are applied.
 
-A write is identified by (replica, start, n). The leader may see a bundle twice or not at all;
-the state applies each number once and in order, so sending again is always safe and this side
-does it for every new leader and whenever an answer stays out too long.
+(replica, start, number) identifies a write. The leader may get a bundle twice or not at all, but
+the state machine applies each number once and in order. So it is always safe to send a write again,
+and the origin does so for each new leader and after a timeout.
 """
 
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
-from coord.operations.batch import encode_bundle
+from coord import jute
+from coord.operations.batch import encode_bundle, encode_operation, encode_request, operation_head
+from coord.replica.connections import InFlightRequest
 
-BUNDLE_OPERATIONS_MAX: Final = 1000
-"""Operations in one bundle: applying one entry must not hold the loop for long."""
-BUNDLE_BYTES_MAX: Final = 1 << 20
-"""Bytes in one bundle: over 20 Mbit/s they take 0.4 s, and signs of life wait behind them. A single
-operation is always taken, it fits a client's frame."""
+OPERATIONS_MAX: Final = 1000
+"""In one bundle, and in one entry: applying an entry must not hold the loop for long."""
+BYTES_MAX: Final = 1 << 20
+"""In one bundle, and in one entry, unless a single operation is longer. Heartbeats wait behind
+them, for 0.4 s at 20 Mbit/s."""
+PENDING_BYTES_MAX: Final = 64 << 20
+"""Of pending writes; beyond it, `back_pressure` slows clients down. `disk_reserve` lowers it on a
+small volume."""
 REQUEST_BYTES_MAX: Final = 4 << 20
-"""The longest that a replica may be told to take of a client."""
+"""The greatest value of the setting `request_bytes_max`."""
+_NO_SESSION: Final = operation_head(0, 0, ())
 
 
 class OvertakenError(Exception):
-    """Another process wrote, or writes, in the name of this one: its writes would be ignored.
+    """Another process has written under this replica's id, so this one's writes would be ignored.
 
-    So they are until this replica begins anew with a later start than that of the other one.
+    The replica must begin again with a start number above `newest`.
     """
 
     def __init__(self, replica: int, newest: int, start: int) -> None:
@@ -36,107 +42,87 @@ class OvertakenError(Exception):
 
 
 class Origin:
-    """Numbers and keeps this replica's own writes.
+    """The pending writes of one replica, each with the request that awaits its reply, if any."""
 
-    It cannot grow without bound: `pending_bytes` is compared with a limit before more is read
-    from any client.
-    """
-
-    __slots__ = (
-        "_unsent",
-        "next_number",
-        "pending",
-        "pending_bytes",
-        "replica",
-        "start",
-        "window",
-    )
+    __slots__ = ("first_pending", "pending", "pending_bytes", "replica", "start", "unsent")
 
     def __init__(self, replica: int, start: int) -> None:
         self.replica = replica
         self.start = start
-        self.next_number = 1
-        self.pending: deque[tuple[bytes, Any]] = deque()
+        self.pending: deque[tuple[bytes, InFlightRequest | None]] = deque()
         self.pending_bytes = 0
-        self._unsent = 0
-        self.window = 0
-        """The window in which writes are offered to all voters; 0: they go to the leader."""
+        self.first_pending = 1
+        """The number of the oldest write that is not applied."""
+        self.unsent = 0
+        """How many of the newest pending writes the present leader has not been given."""
 
     @property
-    def first_pending(self) -> int:
-        """The number of the oldest write that is not applied yet."""
-        return self.next_number - len(self.pending)
+    def next_number(self) -> int:
+        """The number that the next write will get."""
+        return self.first_pending + len(self.pending)
 
-    def add(self, operation: bytes, request: Any) -> None:
-        """Take a write; `request` comes back from `settle`."""
+    def add(self, operation: bytes, request: InFlightRequest | None) -> None:
+        """Take a write; `resolve` returns `request`."""
         self.pending.append((operation, request))
         self.pending_bytes += len(operation)
-        self.next_number += 1
-        self._unsent += 1
+        self.unsent += 1
 
-    def settle(self, start: int, number: int) -> Any:
-        """The write with this number was applied: forget it and return its request.
+    def submit(self, opcode: int, request: object) -> int:
+        """Take a write of the replica itself, which gets no reply; return its number."""
+        self.add(internal_operation(opcode, request), None)
+        return self.next_number - 1
 
-        Raises OvertakenError when it is of a later start, or was never taken in this one.
-        """
+    def resolve(self, start: int, number: int) -> InFlightRequest | None:
+        """Forget a write that was applied, and return its request; raises OvertakenError."""
         if start != self.start or number != self.first_pending or not self.pending:
             raise OvertakenError(self.replica, start, self.start)
         operation, request = self.pending.popleft()
+        self.first_pending += 1
         self.pending_bytes -= len(operation)
-        self._unsent = min(self._unsent, len(self.pending))
+        self.unsent = min(self.unsent, len(self.pending))
         return request
 
-    def compare(self, newest: int, last: int) -> None:
-        """Raise OvertakenError when the newest write that was applied is of a later start.
+    def compare(self, start: int, last: int) -> None:
+        """Raise OvertakenError if the last applied write of this replica is not of this process.
 
-        Or of this one, which has not taken it: an older data folder begins again with a start that
-        there was, and a tree from the others shows what that wrote.
+        An older copy of the data folder reuses a start number. A snapshot then shows writes of that
+        start which this process has not numbered yet.
         """
-        if (newest, last) >= (self.start, self.next_number):
-            raise OvertakenError(self.replica, newest, self.start)
+        if (start, last) >= (self.start, self.next_number):
+            raise OvertakenError(self.replica, start, self.start)
 
     def forget(self, start: int, last: int) -> None:
-        """A snapshot has replaced the state: what it holds of this start's writes is applied."""
+        """Forget the writes that an installed snapshot includes."""
         while start == self.start and self.pending and self.first_pending <= last:
-            self.settle(start, self.first_pending)
+            self.resolve(start, self.first_pending)
 
-    def revise(self, revised: Callable[[bytes, Any], bytes]) -> None:
-        """Let writes be others when they are sent again, unless they are applied as sent.
-
-        `revised` takes each operation, and its `request`.
-        """
+    def revise(self, revised: Callable[[bytes, InFlightRequest | None], bytes]) -> None:
+        """Replace the pending operations. A copy that was sent before may still be applied."""
         self.pending = deque(
             (revised(operation, request), request) for operation, request in self.pending
         )
         self.pending_bytes = sum([len(operation) for operation, _request in self.pending])
 
     def send_again(self) -> None:
-        """Everything that is not applied goes out once more (new leader, or a lost message)."""
-        self._unsent = len(self.pending)
-
-    @property
-    def unsent(self) -> int:
-        """Writes that the present leader has not been given."""
-        return self._unsent
-
-    @property
-    def under_way(self) -> int:
-        """Writes that the present leader has been given, and that are not applied."""
-        return len(self.pending) - self._unsent
+        """Count all pending writes as unsent."""
+        self.unsent = len(self.pending)
 
     def take_bundle(self) -> bytes | None:
-        """The next writes that the present leader has not been given, encoded; None: none."""
-        if not self._unsent:
+        """Return the next unsent writes as an encoded bundle, if there are any."""
+        if not self.unsent:
             return None
-        begin = len(self.pending) - self._unsent
+        begin = len(self.pending) - self.unsent
         operations: list[bytes] = []
         size = 0
-        for operation, _request in islice(self.pending, begin, begin + BUNDLE_OPERATIONS_MAX):
+        for operation, _request in islice(self.pending, begin, begin + OPERATIONS_MAX):
             size += len(operation)
-            if operations and size > BUNDLE_BYTES_MAX:
+            if operations and size > BYTES_MAX:
                 break
             operations.append(operation)
-        self._unsent -= len(operations)
-        return encode_bundle(
-            self.replica, self.start, self.next_number - len(self.pending) + begin, operations
-        )
+        self.unsent -= len(operations)
+        return encode_bundle(self.replica, self.start, self.first_pending + begin, operations)
+
+
+def internal_operation(opcode: int, request: object) -> bytes:
+    """Encode a write that belongs to no session."""
+    return encode_operation(_NO_SESSION, encode_request(opcode, jute.encode(request)))

@@ -14,6 +14,7 @@ A long reply is made slice by slice, while the loop serves others between two sl
 """
 
 from collections import deque
+from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, Protocol
 
@@ -34,6 +35,9 @@ GATHERED_BYTES_MAX: Final = 64 << 20
 """When those in the making hold so much, the longest of them is finished first."""
 SLICED_MAX: Final = 4
 """A client with more of them unanswered is cut off."""
+COMMAND_VISITS: Final = 4000
+"""The answer to a four-letter word visits every connection. One round makes this many visits, and
+answers 20 words at most."""
 _NUMBER: Final = attrgetter("number")
 
 
@@ -105,27 +109,6 @@ class EventFeed:
 
 class Outbox:
     """What one client is to be sent; the driver moves the bytes."""
-
-    __slots__ = (
-        "close_when_sent",
-        "cut",
-        "dirty",
-        "fault",
-        "feeds",
-        "finishing_ms",
-        "has_taken",
-        "held",
-        "held_bytes",
-        "identities",
-        "notified",
-        "outbox",
-        "outbox_bytes",
-        "outbox_bytes_max",
-        "sent_count",
-        "stuck_ms",
-        "transport",
-        "unsent_parts",
-    )
 
     def __init__(self, transport: Transport, identities: tuple[Id, ...]) -> None:
         self.transport = transport
@@ -252,9 +235,7 @@ class Outbox:
                 self.outbox_bytes_max += size
                 self.sent_count += 1
             held.popleft()
-        if not self.dirty:
-            self.dirty = True
-            self.transport.wake()
+        self._wake()
 
     @property
     def sliced_count(self) -> int:
@@ -293,17 +274,16 @@ class Outbox:
             self.stuck_ms += passed_ms
         return self.stuck_ms
 
-    def finish(self) -> None:
-        """Close once everything is sent."""
+    def finish(self, fault: str = "") -> None:
+        """Close once everything is sent; a `fault` is logged then."""
+        self.fault = fault or self.fault
         self.close_when_sent = True
+        self._wake()
+
+    def _wake(self) -> None:
         if not self.dirty:
             self.dirty = True
             self.transport.wake()
-
-    def finish_for(self, fault: str) -> None:
-        """The same for a reason that the operator is told."""
-        self.fault = fault
-        self.finish()
 
     def abort(self) -> None:
         """Close without sending what is left."""
@@ -376,33 +356,45 @@ class SlicedReplies:
             self._under_way.append(reply)
 
 
-class Listings:
-    """The answers that list all there is: each may have tens of megabytes until it is taken.
+class CommandQueue:
+    """The four-letter words that wait for their answers.
 
-    So there is one at a time. Who waits too long is cut, as whoever never greets.
+    An answer that lists everything can hold tens of megabytes until it is read, so only one such
+    answer is in progress at a time. A connection that waits for too long is cut, like any
+    connection without a session.
     """
 
     def __init__(self, sliced: SlicedReplies) -> None:
         self._sliced = sliced
-        self._waiting: deque[tuple[Outbox, Slices]] = deque()
-        self._taker: Outbox | None = None
+        self.waiting: list[tuple[Outbox, str]] = []
+        self._listings: deque[tuple[Outbox, Slices]] = deque()
+        self._reader: Outbox | None = None
+        """The connection whose listing is in progress."""
 
-    def add(self, outbox: Outbox, slices: Slices) -> None:
-        """Answer a client when its turn comes, and close its connection then."""
-        self._waiting.append((outbox, slices))
-        self._begin()
+    def answer_some(self, answer: Callable[[str], bytes | Slices], connections: int) -> None:
+        """Answer the oldest words: the more `connections` there are, the fewer."""
+        count = 1 + COMMAND_VISITS // (COMMAND_VISITS // 20 + connections)
+        commands, self.waiting = self.waiting[:count], self.waiting[count:]
+        for outbox, word in commands:
+            text = answer(word)
+            if isinstance(text, bytes):
+                outbox.write(text)
+                outbox.finish()
+            else:
+                self._listings.append((outbox, text))
+                self._begin_listing()
 
     def closed(self, outbox: Outbox) -> None:
-        """A connection is gone."""
-        if outbox is self._taker:
-            self._taker = None
-            self._begin()
+        """Begin the next listing if this connection had the present one."""
+        if outbox is self._reader:
+            self._reader = None
+            self._begin_listing()
 
-    def _begin(self) -> None:
-        while self._waiting and self._taker is None:
-            outbox, slices = self._waiting.popleft()
+    def _begin_listing(self) -> None:
+        while self._listings and self._reader is None:
+            outbox, slices = self._listings.popleft()
             if not outbox.close_when_sent:
-                self._taker = outbox
+                self._reader = outbox
                 self._sliced.begin(outbox, slices)
                 outbox.finish()
 

@@ -1,8 +1,4 @@
-"""How many clients may connect: at once, over all, and of one host.
-
-Who asks for a session takes a token from a bucket, which fills again with time. Who finds it empty
-is closed, and tries another replica, or this one again. Who comes back with a session takes a token
-too, but is let in without one: kept out, it might lose what it owns.
+"""Limits new clients: their rate, the connections of one host, and the sessions that it abandons.
 
 Source: org/apache/zookeeper/server/BlueThrottle.java, and `maxClientCnxns` in
 NIOServerCnxnFactory.java.
@@ -11,49 +7,94 @@ NIOServerCnxnFactory.java.
 from collections import Counter
 from typing import Final
 
-PARTS: Final = 1000
-"""Of a token: a whole number of them comes in each ms."""
+from coord.replica.driver import ClientLimits
+
+TOKEN: Final = 1000
+"""The bucket counts thousandths of a token, so that each ms adds a whole number."""
+CHECKS_PER_TICK: Final = 1000
 
 
 class Throttle:
-    """Who is let in at one replica."""
+    """A token bucket for session requests, and a count of each host's connections.
 
-    def __init__(
-        self, tokens_max: int = 0, tokens_per_s: int = 1000, *, of_one_host_max: int = 0
-    ) -> None:
-        """`tokens_max` are in a full bucket; 0: there is none. The same with `of_one_host_max`."""
+    A client that finds the bucket empty is closed, and retries. A client that resumes a session
+    takes a token too, but is admitted without one: it might otherwise lose its ephemeral znodes.
+    """
+
+    def __init__(self, limits: ClientLimits) -> None:
+        self._limits = limits
         self.admitted = self.refused = 0
-        """How many were let in to ask for a session; how many were not let in, for either limit."""
-        self._of_one_host_max = of_one_host_max
         self._hosts: Counter[str] = Counter()
-        """Connections of each."""
-        self._max = tokens_max * PARTS
-        self._per_ms = tokens_per_s
-        self._left = self._max
+        self._left = limits.connects_max * TOKEN
         self._filled_ms = 0
 
     def opened(self, host: str) -> bool:
-        """Count a connection; whether it may stay."""
+        """Count a connection; return whether it may stay."""
         self._hosts[host] += 1
-        is_one_more = 0 < self._of_one_host_max < self._hosts[host]
-        self.refused += is_one_more
-        return not is_one_more
+        is_too_many = 0 < self._limits.connections_per_host < self._hosts[host]
+        self.refused += is_too_many
+        return not is_too_many
 
     def closed(self, host: str) -> None:
-        """It is gone."""
-        self._hosts[host] -= 1
-        if not self._hosts[host]:
-            del self._hosts[host]
+        """Stop counting a connection."""
+        _count_down(self._hosts, host)
 
     def admits(self, session_id: int, now_ms: int) -> bool:
         """Whether a client may ask for a session now; `session_id` is the one it has, or 0."""
-        if self._max:
-            self._left = min(self._max, self._left + (now_ms - self._filled_ms) * self._per_ms)
+        if self._limits.connects_max:
+            added = (now_ms - self._filled_ms) * self._limits.connects_per_s
+            self._left = min(self._limits.connects_max * TOKEN, self._left + added)
             self._filled_ms = now_ms
-            if self._left >= PARTS:
-                self._left -= PARTS
+            if self._left >= TOKEN:
+                self._left -= TOKEN
             elif not session_id:
                 self.refused += 1
                 return False
         self.admitted += 1
         return True
+
+
+class AbandonedSessions:
+    """Counts, by host, the sessions whose clients left this replica without closing them.
+
+    Each takes memory until it expires, which may take hours, and a client that reconnects in a loop
+    abandons thousands per second. No session ends early for this, and each can be resumed.
+    """
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max = count_max
+        self._sessions: dict[int, tuple[int, str]] = {}
+        """The attachment and the host of each."""
+        self._hosts: Counter[str] = Counter()
+        self._unchecked: list[int] = []
+
+    def add(self, session_id: int, attachment: int, host: str) -> None:
+        """Count a session, once."""
+        if session_id in self._sessions:
+            self.remove(session_id)
+        self._sessions[session_id] = attachment, host
+        self._hosts[host] += 1
+
+    def remove(self, session_id: int) -> None:
+        """Stop counting a session that has ended or was resumed."""
+        _count_down(self._hosts, self._sessions.pop(session_id)[1])
+
+    def admits(self, host: str) -> bool:
+        """Whether a host may begin a session: one host can take half of the room at most."""
+        return self._hosts[host] < self._count_max - len(self._sessions)
+
+    def next_to_check(self) -> list[tuple[int, int]]:
+        """Return the sessions to check in this tick, with their attachments.
+
+        Polling also notices the sessions that a snapshot has ended.
+        """
+        self._unchecked = self._unchecked or list(self._sessions)
+        due = self._unchecked[-CHECKS_PER_TICK:]
+        del self._unchecked[-CHECKS_PER_TICK:]
+        return [(session_id, self._sessions[session_id][0]) for session_id in due]
+
+
+def _count_down(hosts: Counter[str], host: str) -> None:
+    hosts[host] -= 1
+    if not hosts[host]:
+        del hosts[host]

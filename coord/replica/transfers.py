@@ -123,6 +123,13 @@ class SnapshotStore(Protocol):
         """Remove a received tree that is not needed."""
 
 
+class SnapshotReceiver(Protocol):
+    """Decides what a complete snapshot is used for."""
+
+    def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
+        """Take a snapshot that is stored and flushed."""
+
+
 class _Standstill:
     """Since when a count has been the same."""
 
@@ -229,14 +236,16 @@ class Transfers:
         self,
         node: Node,
         links: Links,
-        stock: SnapshotStore,
+        trees: SnapshotStore,
+        receiver: SnapshotReceiver,
         complain: Callable[[str], None] = lambda _line: None,
     ) -> None:
         """`complain` takes a line for the operator."""
         self._complain = complain
         self._node = node
         self._links = links
-        self._stock = stock
+        self._trees = trees
+        self._receiver = receiver
         self._sending: dict[int, _Sending] = {}
         self._catching_up: dict[int, _CatchingUp] = {}
         self.delivered: dict[int, int] = {}
@@ -247,9 +256,7 @@ class Transfers:
         """The sender and the number of the last transfer that was received whole."""
         self._now_ms = 0
         self._last_transfer = 0
-        self.tree_received: Callable[[InstalledSnapshot], None] = node.snapshot_received
-        """Who decides what a tree that was received whole is good for."""
-        self._receivers: dict[type, Callable[[int, Any], None]] = {
+        self._handlers: dict[type, Callable[[int, Any], None]] = {
             SnapshotOffer: self._offered,
             SnapshotChunk: self._chunk,
             SnapshotAnswer: self._answered,
@@ -268,7 +275,7 @@ class Transfers:
     def _needed_to_catch_up(self) -> list[int]:
         """From where on peers still need the log that grew during their transfer."""
         stored = {item.peer: item.stored for item in self._node.peers}
-        last, applied_bytes = self._node.last_index, self._stock.applied_bytes
+        last, applied_bytes = self._node.last_index, self._trees.applied_bytes
         for peer, need in list(self._catching_up.items()):
             is_given_up = last > need.index_max or applied_bytes > need.bytes_max
             if is_given_up or stored.get(peer, need.until) >= need.until:
@@ -288,11 +295,11 @@ class Transfers:
 
     def received(self, peer: int, message: Any) -> None:
         """A message about a transfer has come."""
-        self._receivers[type(message)](peer, message)
+        self._handlers[type(message)](peer, message)
 
     def discard(self, name: str) -> None:
         """Consensus does not need a received tree."""
-        self._stock.discard(name)
+        self._trees.discard(name)
 
     def give_up_receiving(self) -> None:
         """Another tree is to be installed: the one that is being received is not needed."""
@@ -304,7 +311,7 @@ class Transfers:
         need = self._catching_up.get(peer)
         if need is not None:
             need.index_max = min(need.index_max, self._node.last_index + AWAY_ENTRIES_MAX)
-            need.bytes_max = min(need.bytes_max, self._stock.applied_bytes + AWAY_BYTES_MAX)
+            need.bytes_max = min(need.bytes_max, self._trees.applied_bytes + AWAY_BYTES_MAX)
         sending = self._sending.get(peer)
         if sending is not None and sending.is_held:
             sending.is_linked = False
@@ -369,13 +376,13 @@ class Transfers:
             return  # T3
         self._catching_up.pop(peer, None)
         self._end_sending(peer)
-        export = self._stock.export(least_index)
+        export = self._trees.export(least_index)
         if export is None:
             self._node.transfer_ended(peer)
             return
         self._last_transfer += 1
         try:
-            sending = _Sending(self._last_transfer, epoch, export, self._stock.applied_bytes)
+            sending = _Sending(self._last_transfer, epoch, export, self._trees.applied_bytes)
         except TransferBrokenError:
             export.close()
             self._node.transfer_ended(peer)
@@ -420,7 +427,7 @@ class Transfers:
 
     def _delivered(self, peer: int, sending: _Sending) -> None:
         first, last = sending.export.point.index, self._node.last_index
-        applied_bytes = self._stock.applied_bytes
+        applied_bytes = self._trees.applied_bytes
         added_bytes = applied_bytes - sending.applied_bytes
         self.delivered[peer] = first
         self._catching_up[peer] = _CatchingUp(
@@ -450,7 +457,7 @@ class Transfers:
             return  # what was received of it is gone, or whole: its chunks are answered accordingly
         self._taken = None
         if receiving is None:
-            self._receiving = _Receiving(peer, message, self._stock.receive(), self._now_ms)
+            self._receiving = _Receiving(peer, message, self._trees.receive(), self._now_ms)
             return
         # Who replaces its own offer, as earlier releases do when they lead again, would do so with
         # every heartbeat. Its chunks are refused: then it begins once more, and stays with that.
@@ -509,7 +516,7 @@ class Transfers:
         offer = receiving.offer
         self._receiving, self._taken = None, (receiving.peer, offer.transfer)
         self._answer(receiving, message.number)
-        self.tree_received(
+        self._receiver.snapshot_received(
             InstalledSnapshot(
                 index=offer.index,
                 epoch=offer.index_epoch,

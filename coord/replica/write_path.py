@@ -1,23 +1,61 @@
-"""The way of a write from the replica that took it into an entry of the log.
+"""Carries writes from their origin into entries of the log, in batches.
 
-Its origin keeps it, and it waits for others until `group_commit` says that they are enough. Then a
-follower forwards them to the leader, and that makes one entry of all that waits there. While there
-is a window (`consensus.fast_path`), each replica offers entries of its own to all voters instead.
+A follower forwards its writes to the leader, and the leader makes one entry of all that wait there.
+In a window (`consensus.fast_path`), each replica offers its own entries to all voters instead.
+
+Group commit decides when the waiting writes are enough, since every entry costs all replicas CPU
+time. Clients usually write again within 2 ms of a reply. A replica that sent each write on at once
+would split its clients into two groups that take turns, and double the number of entries. So:
+
+1. The replica first applies and answers what is committed.
+2. It then waits, for PATIENCE_MS at most, until about as many writes wait as it has just answered,
+   plus those that were waiting already. A single client therefore never waits. A leader waits
+   longer for many clients at several replicas, because their writes have waited at their origins.
+3. If the wait times out, clients pause between writes. The replica then does not wait after the
+   next entry, and after twice as many entries each time, up to PAUSE_MAX.
+4. While an entry is uncommitted, the next one gathers. If the other replicas are FAR_MS away or
+   more, it gathers for PATIENCE_MS only.
+5. On a disk so slow that the log has several flushes in flight, a few writes do not wait at all:
+   each would wait for another client's flush, and then for its own.
 """
 
+from collections import deque
+from typing import Final
+
 from coord.consensus.node import Node
-from coord.operations.batch import count_in, is_bundle
+from coord.operations.batch import count_in, encode_entry, is_bundle
 from coord.replica.driver import Driver
-from coord.replica.group_commit import PLENTY, GroupCommit, PeerLatency
 from coord.replica.links import Links
 from coord.replica.messages import Forward, PeerMessageError, encode
-from coord.replica.origin import Origin
-from coord.replica.proposal_queue import ProposalQueue
+from coord.replica.origin import BYTES_MAX, OPERATIONS_MAX, Origin
 from coord.replica.sessions import SessionTracker
+
+PATIENCE_MS: Final = 3
+"""Several times what a client on the same network needs to write again."""
+LEADER_PATIENCE_MS: Final = 8
+"""A leader's wait for a crowd: twice PATIENCE_MS, plus two messages on a busy machine."""
+CROWD: Final = 16
+"""Writes in one entry. With fewer, one late write would hold up all others. Also the "few" of 5."""
+SHARE: Final = 0.9
+"""This share of the expected writes is enough."""
+PAUSE_MAX: Final = 64
+PLENTY: Final = 200
+"""This many writes are always enough: one more entry then costs next to nothing."""
+FAR_MS: Final = 5
+"""If entries commit sooner, overlapping them makes two groups of clients take turns at the disks,
+and every write takes longer."""
+FARTHER_MS: Final = 0.1
+"""The most that one slow answer raises the estimate. The fastest answers count: a busy machine
+answers late, too, and more entries would make it busier."""
+SMALL_BYTES: Final = 16 << 10
+"""Larger entries are slow by themselves, and say nothing about the distance."""
+WAITING_BYTES_MAX: Final = 256 << 20
+"""The leader drops bundles beyond this, and their origins send them again. Each origin bounds its
+pending writes, so this many means that commits are stuck."""
 
 
 class WritePath:
-    """Takes this replica's writes to the leader, and proposes them if that is this one."""
+    """Forwards, proposes or offers the origin's writes when `group_commit` finds them enough."""
 
     def __init__(
         self, node: Node, origin: Origin, links: Links, sessions: SessionTracker, driver: Driver
@@ -27,154 +65,271 @@ class WritePath:
         self._links = links
         self._sessions = sessions
         self._driver = driver
-        self._leader = 0
-        """Who leads; 0: nobody."""
         self._proposals = ProposalQueue()
         self.group_commit = GroupCommit()
         self.peer_latency = PeerLatency()
+        self._leader = 0
+        self._window = 0
+        """The window in which this replica offers its writes; 0: they go to the leader."""
         self.awaits_more = False
         """Writes wait for others to join them."""
         self.awaits_link = False
-        """Writes wait until the link to the leader has sent most of what it has."""
+        """Writes wait until the link to the leader has sent most of its backlog."""
         self._forward_now = False
-        """What is not forwarded yet waits for no others."""
+        """The unsent writes are to be forwarded without waiting for others."""
         self._waited_before = 0
-        """Operations that waited here when the disk had an entry last."""
-        self._oldest_pending = 0
-        """The oldest write that was not applied at the last look."""
-        self._resent_ms = 0
-        """When that was sent again, or seen first."""
+        """How many forwarded writes waited here at the last flush."""
+        self._oldest_pending = self._resent_ms = 0
+        """The number of the oldest pending write, and when it was first seen or last sent again."""
 
     def led_by(self, leader: int) -> None:
-        """Another one leads; 0: nobody. What was forwarded to this one its origins send again."""
+        """Take a new leader, or 0. The origins of the writes that wait here send them again."""
         self._leader = leader
         self._proposals.clear()
 
     # ------------------------------------------------------------------------------- sending on
 
     def go_on(self, now_ms: int, applied_index: int) -> None:
-        """Send on what waits here, if it is enough."""
+        """Send on the waiting writes if they are enough."""
         self.awaits_more = self.awaits_link = False
         leader, node, origin = self._leader, self._node, self._origin
         if not leader:
             return
-        if node.window or origin.window:
+        if node.window or self._window:
             self._offer(leader, now_ms, applied_index)
         if leader != origin.replica:
-            self._forward(leader, now_ms, applied_index)
+            if origin.unsent and not self._window:
+                self._forward(leader, now_ms, applied_index)
             return
-        proposals = self._proposals
-        while node.can_propose:
-            waiting = proposals.operations + origin.unsent
-            if not waiting or not self._are_enough(waiting, now_ms, applied_index):
+        while (waiting := self._proposals.operations + origin.unsent) and node.can_propose:
+            if not self._are_enough(waiting, now_ms, applied_index):
                 return
             flushed = max(node.commit_index, node.durable_index)
             if node.last_index - flushed >= self.group_commit.writes_at_once:
-                return  # the disk could not begin with it: more may join meanwhile
-            if (bundle := origin.take_bundle()) is not None:
-                proposals.add(bundle, count_in(bundle))
-            self.group_commit.sent()
-            node.propose(proposals.take_entry(self._driver.wall_ms()))
+                return  # the disk could not begin with the entry: more writes may join meanwhile
+            node.propose(self._take_entry(self._driver.wall_ms()))
 
     def _offer(self, leader: int, now_ms: int, applied_index: int) -> None:
-        """Offer to all voters what waits here, as long as there is a window.
+        """Offer the waiting writes to all voters, as long as there is a window and a lease.
 
-        A write that is answered shows its client that the session lives, as a ping does. The leader
-        may be about to end it, and is not asked here: so this takes a lease, too, which must hold
-        right now, as for a ping: the write may have come after a pause in this round.
+        The reply to a write tells a client that its session lives, as the reply to a ping does. The
+        leader may be about to expire that session, and is not asked. So the lease must hold by a
+        fresh reading of the clock: the process may have paused during this round.
         """
-        node, origin, proposals = self._node, self._origin, self._proposals
+        node, origin = self._node, self._origin
         has_lease = leader == origin.replica or self._sessions.has_lease(self._driver.now_ms())
         window = node.window if has_lease else 0
-        if window != origin.window:
-            # Behind what is written now, what has gone another way could come too late.
+        if window != self._window:
+            # Writes that took the other path could arrive after later ones.
             origin.send_again()
             self._forward_now = True
-            origin.window = window
-        if not window:
-            return
-        while node.can_offer and (waiting := proposals.operations + origin.unsent):
+            self._window = window
+        while window and node.can_offer and (waiting := self._proposals.operations + origin.unsent):
             if not self._are_enough(waiting, now_ms, applied_index):
                 return
-            if (bundle := origin.take_bundle()) is not None:
-                proposals.add(bundle, count_in(bundle))
-            self.group_commit.sent()
-            node.offer(proposals.take_entry(self._sessions.leaders_time_ms))
+            node.offer(self._take_entry(self._sessions.leaders_time_ms(now_ms)))
+
+    def _take_entry(self, time_ms: int) -> bytes:
+        if (bundle := self._origin.take_bundle()) is not None:
+            self._proposals.add(bundle)
+        self.group_commit.sent()
+        return self._proposals.take_entry(time_ms)
 
     def _forward(self, leader: int, now_ms: int, applied_index: int) -> None:
-        """Give the leader what it has not had, with the ack of an entry if there is one."""
         origin = self._origin
-        if origin.window or not origin.unsent:
-            return
         if not self._forward_now and not self._are_enough(origin.unsent, now_ms, applied_index):
             return
         self.group_commit.sent()
-        while not self._links.is_busy(leader) and (bundle := origin.take_bundle()) is not None:
-            self._links.send(leader, encode(Forward(bundle)))
+        while origin.unsent and not self._links.is_busy(leader):
+            self._links.send(leader, encode(Forward(origin.take_bundle())))
         self._forward_now = self.awaits_link = origin.unsent > 0
 
     def _are_enough(self, waiting: int, now_ms: int, applied_index: int) -> bool:
-        """Whether to send on so many writes; else `awaits_more` says if only time is missing."""
-        node = self._node
+        """Whether to send on this many writes; sets `awaits_more` if only time is lacking."""
+        node, origin = self._node, self._origin
         if waiting < PLENTY and node.commit_index > applied_index:
-            return False  # what can be answered goes first
-        if self.group_commit.need_no_others(waiting, self._under_way()):
+            return False  # 1
+        is_uncommitted = node.last_index > node.commit_index
+        under_way = len(origin.pending) - origin.unsent
+        if is_uncommitted and self._leader == origin.replica:
+            under_way = max(under_way, self._proposals.newest_size)
+        if self.group_commit.need_no_others(waiting, under_way):
             return True
-        if node.last_index > node.commit_index:
-            if not self.peer_latency.is_far:
-                return False
+        if not is_uncommitted:
+            self.awaits_more = not self.group_commit.suffices(waiting, now_ms)
+        elif self.peer_latency.is_far:
             self.awaits_more = not self.group_commit.has_waited(now_ms)
         else:
-            self.awaits_more = not self.group_commit.suffices(waiting, now_ms)
+            return False  # 4
         return not self.awaits_more
 
-    def _under_way(self) -> int:
-        """About how many writes are sent on and not applied: own ones; a leader knows of more."""
-        own, node = self._origin.under_way, self._node
-        if self._leader != self._origin.replica or node.last_index == node.commit_index:
-            return own
-        return max(own, self._proposals.newest_size)
-
     def forwarded(self, peer: int, message: Forward) -> None:
-        """Another replica has forwarded writes; raises PeerMessageError."""
+        """Take the writes of another replica; raises PeerMessageError."""
         bundle = message.bundle or b""
         if not is_bundle(bundle, peer):
             raise PeerMessageError("a Forward without a bundle of its sender")
         if self._leader == self._origin.replica:
-            self._proposals.add(bundle, count_in(bundle))
+            self._proposals.add(bundle)
 
     # ------------------------------------------------------------------------ what became of them
 
     def stored(self, now_ms: int) -> None:
-        """The disk has an entry: an ack goes to the leader, and takes along what waits."""
+        """Note a flush: the Ack goes to the leader, and takes the waiting writes along."""
         self._forward_now = True
-        # Who writes from now on may have had the answer to it already, for a follower may know of
-        # a commit before the leader does.
+        # Writes that arrive from now on may come from clients that have this entry's replies: a
+        # follower can learn of a commit before the leader does.
         self._waited_before = self._proposals.operations
         node = self._node
         if self._leader == self._origin.replica and node.durable_index > node.commit_index:
             self.peer_latency.stored(node.durable_index, now_ms)
 
-    def answered(self, everybodys: int, own: int, now_ms: int) -> None:
-        """So many writes were applied, `own` of them for clients here; the leader counts all."""
+    def answered(self, total: int, own: int, now_ms: int) -> None:
+        """Note that an entry of `total` writes was applied, `own` of them from this replica."""
         waiting = self._origin.unsent + min(self._waited_before, self._proposals.operations)
-        count = everybodys if self._leader == self._origin.replica else own
+        count = total if self._leader == self._origin.replica else own
         self.group_commit.answered(count, waiting, now_ms, foreign=count - own)
 
     def are_lost(self, now_ms: int, after_ms: int) -> bool:
-        """Whether nothing has become of the oldest write for so long that it is to be sent again.
-
-        A message may be lost without a sign.
-        """
+        """Whether the oldest write has been pending for `after_ms`, though the link is not busy."""
         origin = self._origin
         is_known = bool(origin.pending) and origin.first_pending == self._oldest_pending
-        if not is_known or self._links.is_busy(self._leader):  # on its way is not lost
+        if not is_known or self._links.is_busy(self._leader):
             self._oldest_pending = origin.first_pending
             self._resent_ms = now_ms
         return now_ms - self._resent_ms > after_ms
 
     def send_again(self, now_ms: int) -> None:
-        """Send all that is not applied, to the leader of now."""
+        """Send all pending writes to the present leader."""
         self._origin.send_again()
         self._forward_now = True
         self._resent_ms = now_ms
+
+
+class ProposalQueue:
+    """The bundles that wait for an entry, in the order of their arrival."""
+
+    __slots__ = ("_bytes", "_waiting", "newest_size", "operations")
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[int, bytes]] = deque()
+        self._bytes = self.operations = 0
+        self.newest_size = 0
+        """Operations in the newest entry."""
+
+    def add(self, bundle: bytes) -> None:
+        """Take a bundle, unless too many wait."""
+        if self._bytes + len(bundle) <= WAITING_BYTES_MAX:
+            operations = count_in(bundle)
+            self._waiting.append((operations, bundle))
+            self._bytes += len(bundle)
+            self.operations += operations
+
+    def clear(self) -> None:
+        """Drop all bundles."""
+        self._waiting.clear()
+        self._bytes = self.operations = 0
+
+    def take_entry(self, time_ms: int) -> bytes:
+        """Return the payload of the next entry; a bundle must be waiting."""
+        batch: list[bytes] = []
+        size = count = 0
+        while self._waiting:
+            operations, bundle = self._waiting[0]
+            if batch and (size + len(bundle) > BYTES_MAX or count + operations > OPERATIONS_MAX):
+                break
+            self._waiting.popleft()
+            batch.append(bundle)
+            size += len(bundle)
+            count += operations
+        self._bytes -= size
+        self.operations -= count
+        self.newest_size = count
+        return encode_entry(time_ms, batch)
+
+
+class GroupCommit:
+    """How many writes one replica expects, and how long it waits for them."""
+
+    def __init__(self) -> None:
+        self.writes_at_once = 1
+        """How many flushes the log can have in flight; the driver keeps it up to date."""
+        self._expected = 0.0
+        """How many writes to wait for until `_patience_ends_ms`."""
+        self._patience_ends_ms = 0
+        self._pause, self._next_pause = 0, 1
+        """Entries left without a wait, and the length of the next such pause (3)."""
+        self._waiting_since_ms = -1
+        """Since when writes have waited behind an uncommitted entry; -1: none do."""
+
+    def answered(self, count: int, waiting: int, now_ms: int, foreign: int = 0) -> None:
+        """Note that `count` writes were answered, `foreign` of them by other replicas."""
+        if self._pause:
+            self._pause -= 1
+            self._expected = 0.0
+            return
+        self._expected = SHARE * (count + waiting)
+        is_crowd = foreign > 0 and count >= CROWD
+        self._patience_ends_ms = now_ms + (LEADER_PATIENCE_MS if is_crowd else PATIENCE_MS)
+
+    def suffices(self, waiting: int, now_ms: int) -> bool:
+        """Whether to send on the waiting writes, while all entries are committed (2, 3)."""
+        if waiting >= min(self._expected, PLENTY):
+            if self._expected:
+                self._next_pause = 1
+                self._expected = 0.0
+            return True
+        if now_ms <= self._patience_ends_ms:
+            return False
+        self._expected = 0.0
+        self._pause = self._next_pause
+        self._next_pause = min(2 * self._next_pause, PAUSE_MAX)
+        return True
+
+    def has_waited(self, now_ms: int) -> bool:
+        """Whether the writes have waited long enough behind an uncommitted entry (4)."""
+        if self._waiting_since_ms < 0:
+            self._waiting_since_ms = now_ms
+        return now_ms >= self._waiting_since_ms + PATIENCE_MS
+
+    def need_no_others(self, waiting: int, under_way: int) -> bool:
+        """Whether the disk is slow and the writes are few (5)."""
+        return self.writes_at_once > 1 and waiting + under_way + self._expected <= CROWD
+
+    def sent(self) -> None:
+        """Note that the waiting writes were sent on."""
+        self._waiting_since_ms = -1
+
+
+class PeerLatency:
+    """Estimates the distance of the other replicas.
+
+    A leader measures from its own flush to the commit; a follower, a round trip to the leader.
+    """
+
+    __slots__ = ("_ms", "_stored", "_stored_ms")
+
+    def __init__(self) -> None:
+        self._ms = 0.0
+        self._stored = self._stored_ms = 0
+
+    def stored(self, index: int, now_ms: int) -> None:
+        """Begin to time an entry that is flushed here, and not committed."""
+        if not self._stored:
+            self._stored, self._stored_ms = index, now_ms
+
+    def committed(self, index: int, now_ms: int, size: int) -> None:
+        """Note the commit of an entry of `size` bytes."""
+        if not self._stored or index < self._stored:
+            return
+        self._stored = 0
+        if size <= SMALL_BYTES:
+            self.answered(now_ms - self._stored_ms)
+
+    def answered(self, after_ms: int) -> None:
+        """Take one measurement."""
+        self._ms = min(float(after_ms), self._ms + FARTHER_MS)
+
+    @property
+    def is_far(self) -> bool:
+        """Whether entries should overlap (4)."""
+        return self._ms >= FAR_MS

@@ -179,7 +179,7 @@ def _dirs(status: Status) -> dict[str, Any]:
 
 
 def _hash(status: Status) -> dict[str, Any]:
-    digests = status.measurements.digests.digests
+    digests = status.measurements.digests
     return {
         "digests": [
             {"zxid": zxid, "digest": digest, "digest_version": 0}  # none of ZooKeeper's

@@ -300,7 +300,7 @@ class EventLog:
 
     def _room(self) -> Iterator[Line]:
         """What is to be said of the disks; their figures are those of the moment of the change."""
-        for change in self._replica.clients.disk_reserve.take_changes():
+        for change in self._replica.disk_reserve.take_changes():
             trouble = Level.ERROR if change.disk == ENSEMBLE else Level.WARNING
             line = Line(trouble if change.is_short else Level.INFO, change.sentence)
             self._disks[change.disk] = line

@@ -135,7 +135,7 @@ def _dirs(status: Status) -> str:
 
 
 def _hash(status: Status) -> str:
-    digests = status.measurements.digests.digests
+    digests = status.measurements.digests
     return "".join(f"{zxid:x}: {digest}\n" for zxid, digest in digests)
 
 

@@ -13,7 +13,6 @@ from coord.replica.connections import Connection
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.measurements import Durations, Measurements, RequestCounts
 from coord.replica.replica import Replica
-from coord.replica.resets import request_counts
 from coord.replica.throttle import Throttle
 from coord.status.quorums import majority_lag, missing, needed, silent, votes
 
@@ -306,7 +305,7 @@ def status_of(
         node_count=machine.node_count + 1,
         data_bytes=machine.data_bytes,
         outstanding=len(clients.origin.pending),
-        total=request_counts(clients),
+        total=clients.request_counts(),
         writes=clients.latency.durations(),
         recent=_recent_requests(replica),
         recent_writes=clients.latency.recent(),
@@ -320,7 +319,7 @@ def status_of(
 
 
 def _recent_requests(replica: Replica) -> RequestCounts:
-    total, before = request_counts(replica.clients), replica.measurements.reset_at
+    total, before = replica.clients.request_counts(), replica.measurements.reset_at
     return RequestCounts(total.received - before.received, total.sent - before.sent)
 
 
@@ -387,7 +386,7 @@ def _windows(node: Node) -> Windows:
 
 def _findings(replica: Replica) -> tuple[str, ...]:
     reload = ("it serves nobody: its state is fetched from the leader anew",)
-    return (reload if replica.reload.is_needed else ()) + replica.clients.disk_reserve.warnings()
+    return (reload if replica.reload.is_needed else ()) + replica.disk_reserve.warnings()
 
 
 def _mode(replica: Replica) -> str:

@@ -97,7 +97,7 @@ class ClientSocket:
         try:
             self._clients.received(connection, data)
         except OWN_FAULTS as error:
-            self._clients.cut_off(connection, described(error))
+            self._clients.refusal_log.cut_off(connection, described(error))
         if len(data) > SHORT_BYTES:
             self._is_terse = (connection.received_count - before) * TERSE_BYTES > len(data)
         if connection.outbox_bytes > SEND_BYTES:
@@ -132,14 +132,14 @@ class ClientSocket:
             return
         connection.sent(self._send_buffer.unsent_bytes)
         if connection.parking and connection.outbox_bytes <= OUTBOX_PAUSE_BYTES:
-            self._clients.back_pressure.is_urgent = True
+            self._clients.back_pressure.hurry()
         if empty:
             self._counted_bytes = 0
             if connection.close_when_sent and not connection.held:
                 self.close()
                 return
         elif connection.outbox_bytes > connection.outbox_bytes_max:
-            self._clients.cut_off(connection, "events pile up that it does not take")
+            self._clients.refusal_log.cut_off(connection, "events pile up that it does not take")
             self.close()
             return
         else:

@@ -148,7 +148,8 @@ class Reporter:
         self._log_syncs = self._replica.measurements.log_syncs.count
         is_stuck = self._is_writing() and self._log_syncs == before
         yield from self._disk.look(is_seen=is_stuck, now=now)
-        apart_ms = time.time_ns() // 1_000_000 - self._replica.sessions.leaders_time_ms
+        leaders_ms = self._replica.sessions.leaders_time_ms(self._replica.now_ms)
+        apart_ms = time.time_ns() // 1_000_000 - leaders_ms
         is_wrong = self._replica.serves and abs(apart_ms) > CLOCKS_APART_MS
         yield from self._clock.look(is_seen=is_wrong, now=now)
 

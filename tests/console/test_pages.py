@@ -5,9 +5,11 @@ import random
 from base64 import b64decode
 from urllib.parse import urlencode
 
+import attrs
 import pytest
 
 from coord.console.pages import FILES, Console
+from coord.replica.driver import ClientLimits
 from coord.state.permissions import digest_id
 from coord.status.admin_pages import AdminRequest, Page
 from coord.status.status import status_of
@@ -166,7 +168,8 @@ def test_a_lock_is_told_with_who_holds_it_and_waits_and_a_session_with_what_ends
 
 def test_where_clients_must_show_who_they_are_so_must_who_reads_here():
     ensemble = ServedEnsemble.led(1)
-    ensemble[1].clients.demanded = frozenset({"digest"})
+    replica, limits = ensemble[1].replica, ClientLimits(require_auth=frozenset({"digest"}))
+    replica.settings = attrs.evolve(replica.settings, limits=limits)
     shown = console(ensemble, 1)
     assert Visitor(shown).get("znode", path="/")[0] == 401
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 200

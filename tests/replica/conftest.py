@@ -7,8 +7,8 @@ from tests.replica.served import Served, ServedClient
 
 
 @pytest.fixture
-def served() -> Served:
-    return Served()
+def served(request: pytest.FixtureRequest) -> Served:
+    return Served(**getattr(request, "param", {}))
 
 
 @pytest.fixture

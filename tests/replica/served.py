@@ -2,12 +2,18 @@
 
 from collections.abc import Callable, Sequence
 from struct import pack, unpack_from
+from typing import Any
+
+import pytest
 
 from coord import jute
 from coord.operations.batch import encode_entry
 from coord.operations.machine import StateMachine
 from coord.replica.clients import Clients
 from coord.replica.connections import Connection
+from coord.replica.disk_reserve import DiskReserve
+from coord.replica.driver import ClientLimits
+from coord.replica.leases import ReadBarriers, ReplicaLease
 from coord.replica.origin import Origin
 from coord.state.dict_store import DictStore
 from coord.state.genesis import FORMAT_LEVEL, Settings
@@ -20,6 +26,11 @@ from tests.operations.server import configuration
 
 OPEN = (Acl(31, Id("world", "anyone")),)
 SETTINGS = Settings(FORMAT_LEVEL, b"k" * 32, b"p" * 16, None, False)
+
+
+def limited(**limits: Any) -> pytest.MarkDecorator:
+    """Give a test's `served` fixture these `ClientLimits`."""
+    return pytest.mark.parametrize("served", [limits], indirect=True, ids=["limited"])
 
 
 class ServedClient:
@@ -97,7 +108,7 @@ class ServedClient:
         """Take what waits to be sent, as the driver does, and let the replica go on; the xids."""
         self.connection.sent(0)
         found = self.xids()
-        self.served.clients.back_pressure.go_on()
+        self.served.clients.go_on()
         return found
 
     def received_frames(self) -> list[bytes]:
@@ -122,18 +133,26 @@ class ServedClient:
 class Served:
     """One replica's clients; `commit` applies what they have written."""
 
-    def __init__(self, store: DictStore | None = None) -> None:
+    is_audited = False
+
+    def __init__(self, store: DictStore | None = None, **limits: Any) -> None:
+        """`limits` are the fields of `ClientLimits`."""
         self.watches = WatchTable()
         self.machine = StateMachine(DictStore() if store is None else store, self.watches)
         self.clock: Callable[[], int] = lambda: self.clients.now_ms
         self.warnings: list[str] = []
+        self.audited: list[dict[str, Any]] = []
         self.clients = Clients(
             self.machine,
-            Origin(1, 1),
-            self.watches,
-            2000,
-            lambda: self.clock(),
-            self.warnings.append,
+            ClientLimits(**limits),
+            tick_ms=2000,
+            origin=Origin(1, 1),
+            lease=ReplicaLease(1000),
+            barriers=ReadBarriers(1),
+            disk_reserve=DiskReserve(),
+            clock=lambda: self.clock(),
+            warn=self.warnings.append,
+            audit=self.audited.append if self.is_audited else None,
         )
         self.machine.configure(configuration(SETTINGS, (1,)), 0, self.clients)
         self.clients.lease.echo(0)

@@ -193,7 +193,7 @@ def test_a_reader_pings_shows_who_it_is_and_closes(served):
     assert [(xid, error) for xid, error, _ in replies] == [(-2, 0), (-4, 0), (1, 0), (2, 0)]
     assert b"digest" in replies[2][2]
     assert client.is_cut
-    assert served.clients.touched == {1}  # of the writer, before: it holds no session
+    assert served.clients.activity.heard == {1}  # of the writer, before: it holds no session
 
 
 def test_a_read_only_session_goes_on_at_any_read_only_replica(served):
@@ -228,7 +228,7 @@ def test_a_reader_that_is_silent_for_its_timeout_is_cut(served):
     assert silent.is_cut
     assert not pinging.is_cut
     served.clients.closed(silent.connection)
-    assert len(served.clients.read_only) == 1
+    assert len(served.clients.admission.readers) == 1
 
 
 def test_a_state_that_is_not_to_be_trusted_is_read_by_nobody(served):

@@ -26,12 +26,20 @@ BOTH = (
 )
 
 
+class AuditedServed(Served):
+    is_audited = True
+
+
+@pytest.fixture
+def served() -> Served:
+    return AuditedServed()
+
+
 @pytest.fixture
 def entries(served: Served) -> list[dict[str, Any]]:
     """What is told from when the fixtures are made."""
-    told: list[dict[str, Any]] = []
-    served.clients.audit = told.append
-    return told
+    served.audited.clear()
+    return served.audited
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from coord.replica.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_
 from coord.replica.outbox import FINISH_MS
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import GetDataRequest, SetDataRequest
-from tests.replica.served import Served, ServedClient
+from tests.replica.served import Served, ServedClient, limited
 
 LARGE = 100_000
 REPLY_BYTES = LARGE + 200
@@ -18,9 +18,8 @@ COUNT = 400
 
 
 @pytest.fixture
-def served() -> Served:
+def served(served: Served) -> Served:
     """A replica with a znode that takes long to be sent."""
-    served = Served()
     writer = served.attached()
     writer.create("/large", b"x" * LARGE)
     writer.create("/small", b"0")
@@ -66,7 +65,7 @@ def test_a_replica_rests_when_all_is_answered_that_stood_behind_a_sync(served):
     served.pass_barrier()
     for _ in range(3):
         if pauses.are_due:  # as the replica goes on
-            pauses.go_on()
+            served.clients.go_on()
     assert not pauses.can_go_on
 
 
@@ -94,8 +93,8 @@ def test_what_a_client_has_just_written_counts_as_long(served, client):
     assert client.connection.outbox_bytes <= connections.OUTBOX_PAUSE_BYTES + REPLY_BYTES
 
 
+@limited(outstanding_max=3)
 def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
-    served.clients.back_pressure.outstanding_max = 3
     greedy, modest = served.attached(), served.attached()
     greedy.ask([put(xid, b"1") for xid in range(8)])
     modest.ask([put(0, b"2"), put(1, b"3")])
@@ -103,7 +102,7 @@ def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
     while pending := len(served.clients.origin.pending):
         in_flight.append(pending)
         served.commit()
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     assert in_flight == [4, 4, 2]
     assert (greedy.xids(), modest.xids()) == (list(range(8)), [0, 1])
 
@@ -129,7 +128,7 @@ def test_many_clients_that_take_nothing_cost_one_reply_each(served):
     clients = [served.attached() for _ in range(300)]
     for client in clients:
         client.ask([get(xid) for xid in range(10)])
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     unsent_bytes = sum(client.connection.outbox_bytes for client in clients)
     assert unsent_bytes < UNSENT_BYTES_MAX + len(clients) * REPLY_BYTES
     honest = served.attached()
@@ -150,11 +149,11 @@ def test_clients_that_ask_much_at_once_take_turns(served):
     for client in clients:
         client.received_frames()
         client.connection.sent(0)
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     answered = [client for client in clients if client.connection.outbox]
     assert len(answered) <= TURN_BYTES // connections.OUTBOX_PAUSE_BYTES + 1
     assert served.clients.back_pressure.can_go_on
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     assert sum(bool(client.connection.outbox) for client in clients) == 2 * len(answered)
 
 
@@ -162,9 +161,9 @@ def test_clients_that_ask_much_at_once_take_turns(served):
 def touched_by_tick(served: Served, after_ms: int = 25) -> set[int]:
     served.clients.now_ms += after_ms
     served.clients.lease.echo(served.clients.now_ms)
-    served.clients.touched.clear()
+    served.clients.activity.heard.clear()
     served.clients.tick()
-    return set(served.clients.touched)
+    return set(served.clients.activity.heard)
 
 
 def not_read_from(served: Served) -> ServedClient:
@@ -221,7 +220,7 @@ def test_a_client_whose_writes_wait_for_us_is_not_silent(served, client):
     assert client.connection.paused
     assert touched_by_tick(served) == {client.connection.session_id}
     served.commit()
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     assert not client.connection.paused
     assert touched_by_tick(served) == set()
 

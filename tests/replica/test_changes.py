@@ -5,8 +5,8 @@ import pytest
 
 from coord import jute
 from coord.consensus.configuration import MemberRole
-from coord.replica.changes import news_in
-from coord.replica.messages import Hello
+from coord.replica.changes import Changes, news_in
+from coord.replica.messages import Hello, MemberAddresses
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.permissions import digest_id
 from coord.wire.errors import BadVersion, NoAuth
@@ -346,5 +346,8 @@ def test_where_a_founder_is_reached_the_ensemble_learns_from_the_files_of_the_ot
     told = [(m.peer_address, m.client_address) for m in ensemble[1].node.configuration.members]
     assert told == [(f"p{n}:1", f"c{n}:1") for n in (1, 2, 3)]
     follower = ensemble[ensemble.leader % 3 + 1].replica
-    follower.links.ready[ensemble.leader].level = OLDER
-    assert not follower._is_understood(), "the first release does not know such a message"
+    settings = attrs.evolve(follower.settings, addresses=MemberAddresses("p:2", "c:2"))
+    changes = Changes(follower.node, follower.links, settings, print)
+    assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == [settings.addresses]
+    follower.links.ready[ensemble.leader].level = OLDER  # the first release knows no such message
+    assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == []

@@ -6,15 +6,15 @@ import pytest
 
 from coord import jute
 from coord.operations.context import Login
-from coord.replica.admission import LINES_MAX, SAID_AGAIN_MS, RefusalLog
 from coord.replica.connections import GREETING_MS
 from coord.replica.outbox import NOWHERE
+from coord.replica.refusals import LINES_MAX, SAID_AGAIN_MS, RefusalLog
 from coord.state.permissions import SUPER
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Id
 from coord.wire.requests import AuthRequest, CreateRequest, SaslReply, SaslRequest
-from tests.replica.served import OPEN, Served, ServedClient
+from tests.replica.served import OPEN, Served, ServedClient, limited
 
 
 def test_a_ping_without_a_lease_is_answered_when_the_leader_knows_and_a_barrier_passed(
@@ -139,14 +139,14 @@ def test_who_was_silent_for_a_whole_timeout_is_cut_unheard_and_may_resume_its_se
     """The leader may be about to end it: an answer would say that it lives for a timeout more."""
     early, late = served.attached(), served.attached()
     session = late.session
-    served.clients.touched.clear()
+    served.clients.activity.heard.clear()
     for client, now_ms in ((early, 3999), (late, 4000)):
         served.clients.now_ms = now_ms
         served.clients.lease.echo(now_ms)
         client.send(OpCode.PING, xid=-2)
     assert early.xids() == [-2]
     assert late.is_cut
-    assert served.clients.touched == {early.session.session_id}
+    assert served.clients.activity.heard == {early.session.session_id}
     assert served.client().attach(session.session_id, session.password or b"").timeout_ms == 4000
 
 
@@ -163,7 +163,7 @@ def test_nothing_behind_a_sync_is_begun_while_others_take_their_turns(served, cl
     client.sync()
     client.exists("/a")
     client.create("/b")
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     other.create("/a")
     served.commit()
     other.exists("/b")
@@ -245,8 +245,8 @@ def test_who_is_no_client_is_told_by_what_it_speaks(served, lines, sent, said):
 
 
 @pytest.mark.parametrize("ask", [ServedClient.sync, lambda client: client.set("/", b"")])
+@limited(require_auth=frozenset(("digest", "sasl")))
 def test_a_replica_may_demand_that_its_clients_say_who_they_are(served, lines, ask):
-    served.clients.demanded = frozenset(("digest", "sasl"))
     stranger, bob = served.attached(), served.attached()
     bob.send(OpCode.AUTH, AuthRequest(0, "digest", b"bob:secret"), xid=-4)
     for client in (stranger, bob):
@@ -304,18 +304,22 @@ def test_a_quota_is_told_again_only_when_it_was_changed(served, lines):
 def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_long():
     """A later one tells how many were left out."""
     lines: list[str] = []
-    refusals = RefusalLog(lines.append)
+    now_ms = 0
+    refusals = RefusalLog(lines.append, lambda: now_ms)
     for number in range(10_000):
-        refusals.say(f"10.0.{number >> 8}.{number & 255}:1", "it speaks HTTP", 0)
+        refusals.say(f"10.0.{number >> 8}.{number & 255}:1", "it speaks HTTP")
     assert len(lines) == LINES_MAX
-    refusals.say(ADDRESS, "it speaks HTTP", SAID_AGAIN_MS + 1)
+    now_ms = SAID_AGAIN_MS + 1
+    refusals.say(ADDRESS, "it speaks HTTP")
     assert lines[LINES_MAX:] == [
         f"refused the client at {ADDRESS}: it speaks HTTP (besides, {10_000 - LINES_MAX} of others)"
     ]
     lines.clear()
-    refusals = RefusalLog(lines.append)
-    for now_ms in range(0, 2 * SAID_AGAIN_MS, SAID_AGAIN_MS // 2):
-        refusals.say(ADDRESS, "it speaks TLS", now_ms)
+    refusals = RefusalLog(lines.append, lambda: now_ms)
+    for _ in range(4):
+        now_ms += SAID_AGAIN_MS // 2
+        refusals.say(ADDRESS, "it speaks TLS")
     assert len(lines) == 1
-    refusals.say(ADDRESS, "it speaks TLS", 3 * SAID_AGAIN_MS)
+    now_ms += SAID_AGAIN_MS + 1
+    refusals.say(ADDRESS, "it speaks TLS")
     assert len(lines) == 2

@@ -2,8 +2,7 @@
 
 import pytest
 
-from coord.replica.divergence import WAIT_MS, DivergenceCheck
-from coord.replica.sessions import StateDiffersError
+from coord.replica.divergence import WAIT_MS, DivergenceCheck, StateDiffersError
 from coord.state.record import HEAD_AT, sealed
 from coord.status.four_letter_words import NOT_SERVING, answer
 from coord.status.status import status_of

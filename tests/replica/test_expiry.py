@@ -107,8 +107,9 @@ def test_who_is_behind_may_be_the_home_of_who_attached_since_but_not_for_ever(un
 def test_a_report_ahead_of_the_leader_is_not_echoed_so_its_sessions_are_shown_again(ensemble):
     leader = ensemble[ensemble.leader].replica
     ahead = Report(0, (7,), leader.applied.index + 1, 0, is_short=False)
-    assert leader.sessions.reported(HOME, ahead) is None
-    assert leader.sessions.reported(HOME, attrs.evolve(ahead, index=ahead.index - 1)) is not None
+    assert leader.sessions.reported(HOME, ahead, leader.now_ms) is None
+    level = attrs.evolve(ahead, index=ahead.index - 1)
+    assert leader.sessions.reported(HOME, level, leader.now_ms) is not None
 
 
 def test_who_resumes_a_session_with_a_shorter_timeout_gets_that():

@@ -41,7 +41,7 @@ def test_a_round_tells_only_some_of_many_watchers(served, client, watchers, chan
     told = [0]
     assert not any(each.connection.outbox for each in crowd)
     while served.clients.back_pressure.can_go_on:
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
         told.append(sum(bool(each.connection.outbox) for each in crowd))
         assert told[-1] - told[-2] <= watchers // 4
     assert all(each.xids() == [-1] * changes for each in crowd)
@@ -110,10 +110,10 @@ def received(seed: int, few_watchers: int) -> list[list[bytes]]:
         if rng.random() < 0.2:
             served.commit()
         if rng.random() < 0.1:
-            served.clients.back_pressure.go_on()
+            served.clients.go_on()
     served.commit()
     while served.clients.back_pressure.can_go_on:
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     return [client.received_frames() for client in clients]
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.replica import group_commit
-from coord.replica.group_commit import CROWD, LEADER_PATIENCE_MS, PATIENCE_MS, GroupCommit
+from coord.replica import write_path
+from coord.replica.write_path import CROWD, LEADER_PATIENCE_MS, PATIENCE_MS, GroupCommit
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.test_changes import founded_by_the_first_release
 from tests.simulation.plan import Faults
@@ -37,7 +37,7 @@ def test_waits_that_do_not_pay_become_rare():
         if not batching.suffices(1, 10 * entry):
             waits.append(entry)
             assert batching.suffices(1, 10 * entry + PATIENCE_MS + 1)
-    assert waits[-1] - waits[-2] == group_commit.PAUSE_MAX + 1
+    assert waits[-1] - waits[-2] == write_path.PAUSE_MAX + 1
     assert len(waits) < 25
 
 
@@ -58,13 +58,13 @@ def test_a_wait_that_paid_makes_the_next_ones_likely_again():
     ("count", "size", "last_ms", "is_far"),
     [
         (10, 100, 20, False),
-        (int(group_commit.FAR_MS / group_commit.FARTHER_MS) + 10, 100, 20, True),
-        (100, group_commit.SMALL_BYTES + 1, 20, False),  # large entries take long
+        (int(write_path.FAR_MS / write_path.FARTHER_MS) + 10, 100, 20, True),
+        (100, write_path.SMALL_BYTES + 1, 20, False),  # large entries take long
         (100, 100, 1, False),  # one quick answer shows that they are near, and only busy
     ],
 )
 def test_others_that_always_answer_late_are_far(count, size, last_ms, is_far):
-    distance = group_commit.PeerLatency()
+    distance = write_path.PeerLatency()
     for index in range(1, count + 1):
         distance.stored(index, 100 * index)
         after_ms = 20 if index < count else last_ms
@@ -107,7 +107,7 @@ def test_writes_wait_while_the_leaders_disk_is_at_the_entry_before_them(ensemble
     node, client = ensemble.node(leader), ensemble.client(leader)
     client.create("/before")
     # So many entries show that the others are far.
-    for _ in range(int(group_commit.FAR_MS / group_commit.FARTHER_MS) + 2):
+    for _ in range(int(write_path.FAR_MS / write_path.FARTHER_MS) + 2):
         client.set("/before", b"")
         ensemble.run(100)
     client.received_frames()

@@ -52,7 +52,7 @@ def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
     ensemble, client = idle(sleeps=True)
     replica = ensemble[ensemble.followers[0]].replica
     settings = attrs.evolve(replica.settings.node, election_ms=375)
-    replica.idleness = Idleness(settings, replica.node, replica.clients, replica.links)
+    replica.idleness = Idleness(settings, replica.node, replica.lease, replica.links)
     ensemble.run(1000)
     assert 18 <= heartbeats_in(ensemble, 3000, lambda: client.send(OpCode.PING, xid=PING_XID)) <= 21
 
@@ -60,7 +60,9 @@ def test_heartbeats_are_as_frequent_as_the_least_patient_replica_needs_them():
 def test_a_replica_of_an_older_release_gets_every_heartbeat():
     ensemble, _client = idle()
     sessions = ensemble[ensemble.followers[0]].replica.sessions
-    sessions.take_report = lambda _idle_ms, take=sessions.take_report: take()
+    sessions.take_report = lambda state, now_ms, _, take=sessions.take_report: take(
+        state, now_ms, 0
+    )
     ensemble.run(500)
     assert heartbeats_in(ensemble, 3000) >= 26
 

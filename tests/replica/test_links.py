@@ -69,11 +69,13 @@ class Meeting:
 
     def accept(self, message, transport=None):
         """Somebody dials and says this; the link, if it is ready then."""
-        return self.links.greeted(self.links.accepted(transport or FakeTransport()), message)
+        link = self.links.accepted(transport or FakeTransport())
+        return link if self.links.greeted(link, message) else None
 
     def dial(self, peer, message):
         """This is what a dialled replica answers."""
-        return self.links.greeted(self.links.dialed(FakeTransport(), peer), message)
+        link = self.links.dialed(FakeTransport(), peer)
+        return link if self.links.greeted(link, message) else None
 
     def refusal(self, message):
         """What somebody hears who dials and says this."""
@@ -159,7 +161,7 @@ def test_a_refusal_counts_as_long_as_it_is_repeated():
     met = Meeting()
     met.dial(2, LinkRefusal("no", RefusalGround.OTHER))
     for now_ms, refusals in ((REFUSAL_MS, {2: "no"}), (REFUSAL_MS + 1, {})):
-        met.links.tick(now_ms)
+        met.links.tick(now_ms, 0)
         assert met.links.refusals == refusals
 
 
@@ -263,7 +265,7 @@ def heartbeat(epoch, stored):
 def test_a_replica_is_refused_that_shows_less_of_its_disk_than_it_has_said(said, shown, lack):
     """An older copy of a disk has forgotten what counts."""
     met = Meeting()
-    met.links.heard(met.accept(hello(2, 1)), said)
+    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, said)
     if lack is None:
         assert met.accept(hello(2, 1, progress=shown)) is not None
         assert met.lines == []
@@ -278,14 +280,14 @@ def test_a_replica_is_refused_that_shows_less_of_its_disk_than_it_has_said(said,
 def test_a_new_disk_is_not_measured_by_the_one_before():
     """Whether it votes is decided by its disk id."""
     met = Meeting()
-    met.links.heard(met.accept(hello(2, 1)), ack(0x701, 41))
+    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
     new = hello(2, 1, progress=DiskProgress(0, 0, 0), disk_id=5)
     link = met.accept(new)
-    met.links.heard(link, ack(0x803, 41))  # a late word of the lost disk
+    met.links.rollback_guard.hear(link.peer, ack(0x803, 41))  # a late word of the lost disk
     assert met.accept(new) is not None
-    met.links.heard(link, Ack(0x803, 5, 90, 90))
+    met.links.rollback_guard.hear(link.peer, Ack(0x803, 5, 90, 90))
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OTHER  # a copy of the one before
-    met.links.heard(link, ack(0x803, 42))  # which is in use, too
+    met.links.rollback_guard.hear(link.peer, ack(0x803, 42))  # which is in use, too
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OUTDATED
 
 

@@ -79,7 +79,7 @@ def test_what_it_wants_to_own_makes_it_one_of_the_ensemble(local):
     local.commit()
     assert [error for _xid, error, _body in client.replies()] == [0, 0, 0]
     assert list(local.machine.ephemerals()) == [(session, [b"/mine", b"/too"])]
-    assert local.clients.touched == {session}
+    assert local.clients.activity.heard == {session}
     local.clients.ended(session)
     assert client.is_cut
 
@@ -150,8 +150,7 @@ def test_only_its_own_replica_knows_it_until_it_owns_something(ensemble):
 
 def test_an_ensemble_with_an_older_release_has_none():
     machine = MachineShell(attrs.evolve(SETTINGS, format_level=1)).server.machine
-    sessions = LocalSessions(Origin(1, 1), lambda _connection, _session: None)
-    sessions.mode = UPGRADE
+    sessions = LocalSessions(Origin(1, 1), UPGRADE)
     assert not sessions.is_for(ConnectRequest(0, 0, 4000, 0, b"", None), machine)
 
 

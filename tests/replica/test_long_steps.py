@@ -6,7 +6,8 @@ import pytest
 
 from coord import jute
 from coord.operations.slices import Budget
-from coord.replica.clients import TOUCHED_BYTES_MAX
+from coord.replica.back_pressure import TOUCHED_BYTES_MAX
+from coord.replica.driver import ClientLimits
 from coord.replica.long_steps import LAGGING_EVERY_MS
 from coord.state.record import data_of
 from coord.wire import requests as r
@@ -135,7 +136,7 @@ def test_costly_reads_with_short_replies_take_turns(is_behind_write):
     while xids := [xid for xid in client.take() if xid >= 100]:
         turns.append(xids)
         served.clients.now_ms += 1
-    assert max(map(len, turns)) == served.clients.busy_ms
+    assert max(map(len, turns)) == ClientLimits().busy_ms
     assert [xid for turn in turns for xid in turn] == list(range(100, 200))
 
 

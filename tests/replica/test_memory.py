@@ -6,11 +6,11 @@ import pytest
 
 from coord import jute
 from coord.operations.slices import Slices
-from coord.replica.long_requests import ARRIVAL_MS, BACKLOG_BYTES, ROOM_BYTES, STEP_BYTES, STEP_MS
+from coord.replica.memory import ARRIVAL_MS, BACKLOG_BYTES, ROOM_BYTES, STEP_BYTES, STEP_MS
 from coord.state.watches import BUDGET_BYTES
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
-from tests.replica.served import Served, ServedClient
+from tests.replica.served import Served, ServedClient, limited
 
 MIB = 1 << 20
 
@@ -20,8 +20,8 @@ def watch(client: ServedClient, kibibytes: int) -> None:
         client.exists(f"/{number:010240}", watch=True)
 
 
+@limited(memory_bytes_max=MIB)
 def test_over_the_budget_who_takes_most_is_closed_and_not_who_asks(served, client, other):
-    served.clients.memory.bytes_max = MIB
     watch(other, 900)
     assert not other.is_cut
     client.exists("/mine", watch=True)
@@ -34,8 +34,8 @@ def test_over_the_budget_who_takes_most_is_closed_and_not_who_asks(served, clien
     assert client.xids() == [-1]
 
 
+@limited(memory_bytes_max=MIB)
 def test_a_host_with_many_small_connections_takes_more_than_a_large_one_elsewhere(served):
-    served.clients.memory.bytes_max = MIB
     large = ServedClient(served, "10.0.0.2")
     large.attach()
     watch(large, 300)
@@ -45,10 +45,10 @@ def test_a_host_with_many_small_connections_takes_more_than_a_large_one_elsewher
     assert served.watches.spent_bytes < MIB
 
 
+@limited(memory_bytes_max=4 * MIB)
 def test_unread_replies_count(served, client):
     client.create("/large", bytes(MIB // 2))
     served.commit()
-    served.clients.memory.bytes_max = 4 * MIB
     readers = [served.attached() for _ in range(20)]
     for reader in readers:
         reader.get("/large")
@@ -56,17 +56,17 @@ def test_unread_replies_count(served, client):
     assert not client.is_cut
 
 
+@limited(memory_bytes_max=MIB)
 def test_no_client_is_closed_for_the_list_that_an_operator_asks_for(served, client):
     def listing(_word: str) -> Slices:
         yield
         return [bytes(MIB // 2)]
 
-    served.clients.memory.bytes_max = MIB
     watch(client, 900)
     operator = ServedClient(served, "10.0.0.2")
     served.clients.received(operator.connection, b"wchc")
     served.clients.answer_commands(listing)
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     served.clients.memory.grown(operator.connection.outbox_bytes)
     assert operator.connection.outbox_bytes == MIB // 2
     assert not client.is_cut
@@ -78,7 +78,7 @@ def test_the_watches_of_a_closed_connection_go_while_others_are_served(served, c
     served.clients.closed(client.connection)
     turns = 0
     while served.clients.back_pressure.can_go_on:
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
         turns += 1
     assert turns > 3
     assert served.watches.path_count == 0
@@ -121,7 +121,7 @@ def begun(served: Served, count: int) -> list[ServedClient]:
 
 def pass_time(served: Served, duration_ms: int) -> None:
     served.pass_time(duration_ms, is_led=True)
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
 
 
 def test_more_long_requests_than_there_is_room_for_all_get_their_turn(served):
@@ -177,7 +177,7 @@ def test_long_writes_wait_in_the_network_while_very_many_are_not_applied(served)
 
 
 def test_short_writes_of_a_client_with_long_identities_count_with_those(served, client):
-    served.clients.back_pressure.pending_bytes_max = MIB
+    served.clients.back_pressure.tick(0, MIB)
     client.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"u" * 7000 + b":secret"), xid=-4)
     write = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", b"", -1))
     client.ask([write] * 2000)

@@ -148,7 +148,7 @@ def test_who_lacks_its_state_does_not_wait_for_a_sender_that_stands_still(with_t
     ensemble.until(lambda: not ensemble[lacking].replica.reload.is_needed, 10_000)
 
 
-@pytest.mark.parametrize("counter", ["start", "next_number"])
+@pytest.mark.parametrize("counter", ["start", "first_pending"])
 def test_who_writes_under_numbers_that_were_used_lets_no_client_wait_for_nothing(ensemble, counter):
     """The clock was ahead when the last folder began, or an older one was put back."""
     ensemble.client(2)

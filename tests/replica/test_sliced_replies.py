@@ -93,9 +93,9 @@ def names_in(body: bytes) -> list[str]:
 
 
 def finish(served: Served) -> None:
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     while served.clients.back_pressure.sliced:
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
 
 
 def test_others_are_served_after_every_few_thousand_names(served, client, other, store):
@@ -108,7 +108,7 @@ def test_others_are_served_after_every_few_thousand_names(served, client, other,
         assert len(other.replies()) == 1
         assert client.replies() == []
         steps += 1
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     assert steps == SLICES - 1
     ((answered, error, body),) = client.replies()
     assert error == 0
@@ -213,7 +213,7 @@ def test_a_second_list_is_begun_when_the_client_has_taken_the_first(served, stor
     assert lister.xids() == [second]
     assert lister.connection in served.clients.back_pressure.waiting
     lister.connection.sent(0)
-    served.clients.back_pressure.go_on()
+    served.clients.go_on()
     assert not served.clients.back_pressure.are_due
     assert not lister.connection.parking
 
@@ -277,7 +277,7 @@ def test_a_short_list_does_not_wait_for_a_long_one(served, store):
     children(long)
     children(short, "/short")
     while not short.xids():
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     assert long.xids() == []
     finish(served)
     assert len(long.xids()) == 1
@@ -334,7 +334,7 @@ def test_set_watches_on_many_paths_tells_what_was_missed_before_its_reply(served
     other.set("/wide", b"new")
     served.commit()
     while served.clients.back_pressure.sliced:
-        served.clients.back_pressure.go_on()
+        served.clients.go_on()
     replies = client.replies()
     assert [xid for xid, _, _ in replies] == [-1] * (2 * SLICE_PATHS) + [-8, later]
     told = {jute.decode(WatcherEvent, body)[0].path for xid, _, body in replies if xid == -1}

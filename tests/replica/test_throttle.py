@@ -2,15 +2,16 @@
 
 import pytest
 
+from coord.replica.driver import ClientLimits
 from coord.replica.local_sessions import OFF, UPGRADE
 from coord.replica.throttle import Throttle
-from tests.replica.served import Served, ServedClient
+from tests.replica.served import Served, ServedClient, limited
 
 KNOWN = 7
 
 
 def test_who_comes_too_soon_has_to_try_again_but_not_who_has_a_session():
-    throttle = Throttle(tokens_max=2, tokens_per_s=100)
+    throttle = Throttle(ClientLimits(connects_max=2, connects_per_s=100))
     asked = [(0, 5), (0, 5), (0, 5), (KNOWN, 5), (0, 14), (0, 15), (0, 24), (KNOWN, 25), (0, 25)]
     answers = [throttle.admits(session, now_ms) for session, now_ms in asked]
     assert answers == [True, True, False, True, False, True, False, True, False]
@@ -19,8 +20,8 @@ def test_who_comes_too_soon_has_to_try_again_but_not_who_has_a_session():
     assert throttle.refused == 5
 
 
+@limited(connections_per_host=2)
 def test_one_host_has_so_many_connections_at_most(served: Served):
-    served.clients.admission.throttle = Throttle(of_one_host_max=2)
     first, second, third = (served.client() for _ in range(3))
     assert [client.is_cut for client in (first, second, third)] == [False, False, True]
     for client in (first, third):
@@ -29,8 +30,8 @@ def test_one_host_has_so_many_connections_at_most(served: Served):
     assert served.client().is_cut
 
 
+@limited(connects_max=1)
 def test_who_has_to_try_again_is_closed_at_once(served: Served):
-    served.clients.admission.throttle = Throttle(tokens_max=1)
     first, second = served.client(), served.client()
     for client in (first, second):
         client.connect()
@@ -57,8 +58,8 @@ def abandon(served: Served, how: str) -> ServedClient:
 
 
 @pytest.mark.parametrize("how", ["attached", "before the welcome", "local", "upgrading"])
+@limited(abandoned_max=10)
 def test_a_host_that_leaves_many_sessions_behind_gets_no_more_and_others_do(served, how):
-    served.clients.abandoned.count_max = 10
     if how in ("local", "upgrading"):
         served.clients.admission.local.mode = UPGRADE
     for _ in range(5):
@@ -71,8 +72,8 @@ def test_a_host_that_leaves_many_sessions_behind_gets_no_more_and_others_do(serv
 
 
 @pytest.mark.parametrize("how", ["resumed", "expired"])
+@limited(abandoned_max=2)
 def test_a_session_that_was_left_counts_until_it_is_resumed_or_ends(served, how):
-    served.clients.abandoned.count_max = 2
     served.clients.admission.local.mode = UPGRADE if how == "expired" else OFF
     first = served.attached()
     served.clients.closed(first.connection)

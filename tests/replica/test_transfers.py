@@ -60,7 +60,7 @@ def stock(leader):
 
 @pytest.fixture
 def transfers(leader, stock):
-    return Transfers(leader, SimpleNamespace(send=lambda _peer, _frame: None), stock)
+    return Transfers(leader, SimpleNamespace(send=lambda _peer, _frame: None), stock, leader)
 
 
 def transferred(transfers, leader):
@@ -139,8 +139,8 @@ def test_whoever_receives_is_told_that_a_transfer_is_broken_off(leader, stands_s
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, _done: None)
     export = (lambda index: tree(index, [b"chunk"] * 9)) if stands_still else breaking_tree
     stock = SimpleNamespace(applied_bytes=0, export=export, receive=lambda: importing)
-    sender = Transfers(leader, links, stock)
-    receiver = Transfers(leader, links, stock)
+    sender = Transfers(leader, links, stock, leader)
+    receiver = Transfers(leader, links, stock, leader)
 
     sender.send(PEER, 1)
     if stands_still:
@@ -163,7 +163,7 @@ def test_an_offer_waits_while_another_sender_goes_on(leader):
     said: list[tuple[int, int]] = []
     links = SimpleNamespace(send=lambda peer, frame: said.append((peer, decode(frame).number)))
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, done: done(True))
-    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing))
+    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing), leader)
     offer = SnapshotOffer(1, 1, 100, 1, 7, b"")
     for message in (offer, SnapshotChunk(1, 0, False, b"")):
         for peer in (1, 3):
@@ -182,7 +182,7 @@ def test_a_sender_is_told_of_nothing_before_it_goes_on(leader):
     said, stored = [], []
     links = SimpleNamespace(send=lambda _peer, frame: said.append(decode(frame).number))
     importing = SimpleNamespace(feed=lambda _chunk, done: stored.append(done))
-    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing))
+    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing), leader)
     chunks = [SnapshotChunk(1, number, False, b"") for number in (0, 1)]
     for message in (SnapshotOffer(1, 1, 100, 1, 7, b""), *chunks):
         receiver.received(1, message)

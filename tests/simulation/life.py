@@ -9,7 +9,7 @@ from coord.consensus.settings import NodeSettings
 from coord.operations.batch import operation_at
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.driver import RecoveredState, ReplicaSettings
+from coord.replica.driver import ClientLimits, RecoveredState, ReplicaSettings
 from coord.replica.messages import MemberAddresses
 from coord.replica.replica import Replica
 from coord.state.store import Store
@@ -61,9 +61,11 @@ class Life:
                 node=self._settings(),
                 tick_ms=plan.tick_ms,
                 addresses=self._whereabouts() if plan.faults.change else None,
-                local_sessions="upgrade" if plan.has_local_sessions else "off",
+                limits=ClientLimits(
+                    local_sessions="upgrade" if plan.has_local_sessions else "off",
+                    busy_ms=plan.busy_ms,
+                ),
                 budget=plan.budget,
-                busy_ms=plan.busy_ms,
             ),
             self._recovered(image),
             self.stock,

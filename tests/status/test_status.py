@@ -11,7 +11,6 @@ import pytest
 from coord.cli.diagnosis import diagnose
 from coord.cli.slots import uncommitted_slots, voted_slots
 from coord.operations.slices import SLICE_NAMES
-from coord.replica.resets import reset_for
 from coord.status.admin_pages import page
 from coord.status.four_letter_words import answer
 from coord.status.quorums import missing, votes
@@ -131,7 +130,7 @@ def listed(served, word, status, meanwhile=int) -> str:
     assert asking.connection.outbox == []
     while clients.back_pressure.sliced:
         meanwhile()
-        clients.back_pressure.go_on()
+        clients.go_on()
     return b"".join(asking.connection.outbox).decode()
 
 
@@ -187,7 +186,7 @@ def test_a_reset_is_for_people_and_monitoring_counts_on():
     ensemble.run(100)
 
     def told(word: str) -> object:
-        reset_for(word, ensemble[1].replica)
+        ensemble[1].replica.reset_counts(word)
         return answer(word, status_of(ensemble[1].replica))
 
     before = told("mntr"), page("/metrics", status_of(ensemble[1].replica))

@@ -17,9 +17,8 @@ from coord.credentials import contexts
 from coord.replica.clients import Clients
 from coord.replica.connections import Connection
 from coord.replica.links import Link, Links
-from coord.replica.long_requests import LongRequests
+from coord.replica.memory import LongRequests
 from coord.replica.messages import VERSION, Hello, decode, encode
-from coord.replica.origin import Origin
 from coord.storage.errors import DamagedTree
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.listeners import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS, Listeners
@@ -47,7 +46,7 @@ class Linked:
     clients: Clients = attrs.Factory(lambda: Served().clients)
 
     def received(self, link, frame):
-        if self.links.greeted(link, decode(frame)) is not None:
+        if self.links.greeted(link, decode(frame)):
             self.links.ready[link.peer] = link
 
     def unlinked(self, link):
@@ -308,7 +307,11 @@ class Faulty:
 
     error: Exception
     refused: list[str] = attrs.Factory(list)
-    long_requests: LongRequests = attrs.Factory(lambda: LongRequests(Origin(1, 1), print))
+    long_requests: LongRequests = attrs.Factory(lambda: Served().clients.long_requests)
+
+    @property
+    def refusal_log(self):
+        return self
 
     def opened(self, transport, address, shown):
         return Connection(transport, address, shown, 0)
