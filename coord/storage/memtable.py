@@ -16,6 +16,8 @@ TABLE_PREFIXES: Final = tuple(bytes([table]) for table in Table)
 
 PIECE_KEYS_MAX: Final = 1000
 """To move half of them takes less than to find the place."""
+UNNAMED_MAX: Final = 32_000
+"""Changed paths that the next listing may have to sort by parent, which takes 15 ms."""
 ITEM_BYTES: Final = 220
 """What one record costs beside its key and its bytes: two headers, a place in a dictionary."""
 _TRACE_BYTES: Final = 50
@@ -101,7 +103,7 @@ class Memtable:
         records = self.records
         before = len(records)
         records[path] = record
-        self._unnamed.append(path)
+        self._note(path)
         self.size += len(record)
         if len(records) > before:
             self.size += ITEM_BYTES + len(path)
@@ -117,12 +119,12 @@ class Memtable:
             self.size += len(record)
         if old is MISSING:
             self.size += ITEM_BYTES + len(path)
-            self._unnamed.append(path)
+            self._note(path)
             self._known_below.add(path)
             return False
         self.size -= len(old) if old is not None else 0
         if (old is None) is not (record is None):
-            self._unnamed.append(path)
+            self._note(path)
         return True
 
     def forget_node(self, path: bytes) -> bool:
@@ -131,7 +133,7 @@ class Memtable:
         if record is None or path in self._known_below:
             return False
         del self.records[path]
-        self._unnamed.append(path)
+        self._note(path)
         self.size -= ITEM_BYTES + len(record) - _TRACE_BYTES
         return True
 
@@ -165,6 +167,11 @@ class Memtable:
             if not row.startswith(prefix):
                 return
             yield row, self.records[row]
+
+    def _note(self, path: bytes) -> None:
+        self._unnamed.append(path)
+        if len(self._unnamed) > UNNAMED_MAX:
+            self._name()
 
     def _name(self) -> None:
         """Enter the paths of the last changes under their parents."""

@@ -7,7 +7,7 @@ from coord.state.record import STAT
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
 from coord.storage.flush import FlushLimits
-from coord.storage.memtable import MISSING, RecordCache
+from coord.storage.memtable import MISSING, UNNAMED_MAX, Memtable, RecordCache
 from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all, plant
 
@@ -244,3 +244,13 @@ def test_a_long_name_is_several_steps_of_a_subtree(tree):
         tree.put(path, STAT.pack(*[0] * 9, children, 0))
     flush_all(tree, 1)
     assert len(list(tree.subtree(b"/a"))) > 30
+
+
+def test_a_bulk_load_leaves_the_next_listing_a_bounded_amount_to_sort():
+    memtable, count = Memtable(), UNNAMED_MAX + 10
+    for number in range(count):
+        memtable.add_node(b"/wide/%d" % number, b"record")
+    memtable.forget_node(b"/wide/0")
+    assert len(memtable._unnamed) <= UNNAMED_MAX
+    names = memtable.names_changed(b"/wide")
+    assert (len(names), sum(names.values())) == (count, count - 1)
