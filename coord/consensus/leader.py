@@ -151,7 +151,7 @@ class LeaderRole(Role):
         """Who was told to, and does not lead."""
         self._lenient_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When our disk had stored something last, or all that others have.
-        self._disk_ms = node.now_ms
+        self.disk_ms = node.now_ms
         for peer, promise in lead.promises.items():
             self.receive(peer, promise)
         self._beat()
@@ -392,7 +392,7 @@ class LeaderRole(Role):
 
     def stored(self) -> Change | None:
         """Count our own disk, once it holds the epoch (L3)."""
-        self._disk_ms = self._node.now_ms
+        self.disk_ms = self._node.now_ms
         if self._journal.durable.current_epoch == self.epoch:
             self._stored[self._node.disk] = self._log.durable_index
             self._advance()
@@ -457,7 +457,7 @@ class LeaderRole(Role):
 
     def forgive_pause(self) -> None:
         """Read the inbox before judging who is in contact."""
-        self._disk_ms = self._node.now_ms
+        self.disk_ms = self._node.now_ms
         if self._is_quorate:
             self._lenient_ms = self._node.now_ms
 
@@ -505,8 +505,8 @@ class LeaderRole(Role):
         """
         node, committed = self._node, self._journal.commit_index
         if self._log.durable_index >= committed:
-            self._disk_ms = node.now_ms
-        is_late = node.now_ms - self._disk_ms > node.settings.election_ms
+            self.disk_ms = node.now_ms
+        is_late = node.now_ms - self.disk_ms > node.settings.election_ms
         is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
         able = {disk for disk in self._near() if self._stored.get(disk, -1) >= committed}
         return is_late and is_full and checks.promise_suffices(node.membership, able)

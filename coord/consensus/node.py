@@ -446,6 +446,11 @@ class Node:
         if isinstance(self._role, LeaderRole):
             self._role.resign(heir)
 
+    def note_disk_progress(self) -> None:
+        """The disk works, although the log has to wait for it: it does not hang (L8)."""
+        if isinstance(self._role, LeaderRole):
+            self._role.disk_ms = self._state.now_ms
+
     def stored(self, number: int) -> None:
         """Take note that a Persist, and all before it, is durable."""
         installed = self._journal.stored(number)

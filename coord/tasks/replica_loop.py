@@ -138,6 +138,8 @@ class ReplicaLoop:
         filling = self._checkpointer.keep(
             now_ms, self._handed_out, replica.applied, replica.configuration
         )
+        if filling and self._checkpointer.overloaded:
+            replica.node.note_disk_progress()  # the log waits for a checkpoint that makes progress
         replica.measurements.rounds.add(clock_ms() - now_ms)
         return filling or self._may_write or replica.can_go_on
 

@@ -284,3 +284,17 @@ def test_a_leader_whose_disk_hangs_hands_over(voters):
         ensemble.run(1000)
         assert ensemble.leader != old
         assert len(client.xids()) == 60
+
+
+def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_progress():
+    """One client's bulk load can cause this, and would cause it at the next leader as well."""
+    ensemble = ServedEnsemble.led(3)
+    old, client = ensemble.leader, ensemble.client(ensemble.followers[0])
+    with ensemble.stuck_disk(old):
+        for number in range(60):
+            client.create(f"/{number}", bytes(ensemble.plan.limits.uncommitted // 40))
+            ensemble.node(old).note_disk_progress()
+            ensemble.run(100)
+        assert ensemble.leader == old
+    ensemble.run(1000)
+    assert len(client.xids()) == 60

@@ -3,6 +3,8 @@
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from coord.replica.measurements import Measurements
 from coord.tasks.chores import Chores
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
@@ -34,10 +36,10 @@ class GatheringReplica:
         return self.rounds < 4
 
 
-def loop_of(replica, writers=()):
+def loop_of(replica, writers=(), *, filling=False, overloaded=False):
     poller = SimpleNamespace(wait=lambda _s: [], serve=lambda _ready: None, flush_all=lambda: None)
     log = SimpleNamespace(note=lambda: None)
-    checkpointer = SimpleNamespace(keep=lambda *_arguments: False, overloaded=False)
+    checkpointer = SimpleNamespace(keep=lambda *_arguments: filling, overloaded=overloaded)
     poller.fileno = lambda: 0
     loop: Any = ReplicaLoop
     return loop(replica, poller, log, writers, checkpointer)
@@ -61,3 +63,15 @@ def test_a_thread_gets_no_write_before_it_has_told_of_its_last_job():
     replica = GatheringReplica()
     replica.round = lambda *_arguments: (persist(),)
     assert not loop_of(replica, [SimpleNamespace(busy=1)]).round(0.0)
+
+
+@pytest.mark.parametrize(
+    ("filling", "overloaded", "notes"), [(True, True, 1), (False, True, 0), (True, False, 0)]
+)
+def test_only_a_checkpoint_that_advances_and_holds_the_log_up_excuses_the_disk(
+    filling, overloaded, notes
+):
+    replica, noted = GatheringReplica(), []
+    replica.node = SimpleNamespace(note_disk_progress=lambda: noted.append(1))
+    loop_of(replica, filling=filling, overloaded=overloaded).round(0.0)
+    assert len(noted) == notes
