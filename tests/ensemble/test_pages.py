@@ -54,7 +54,7 @@ def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys
     program = tmp_path / "example.py"
     is_whole = example.startswith(("import ", "from "))
     program.write_text(example if is_whole else FRAME.format(textwrap.indent(example, " " * 8)))
-    if "blocking.shared" in example:  # that client lives as long as its process
+    if ".shared(" in example:  # that client lives as long as its process
         printed = subprocess.check_output([sys.executable, program], text=True)
     else:
         runpy.run_path(str(program), run_name="__main__")
