@@ -1,7 +1,7 @@
-"""Who changed what: what the audit log says of the writes that clients of this replica asked for.
+"""The entries of the audit log: which client of this replica changed what.
 
-A multi that succeeded has an entry for each change in it, one that failed has one for all. Data and
-the hashes of passwords are told to nobody.
+A successful multi has an entry for each change, a failed one has a single entry. No entry contains
+data or the hash of a password.
 """
 
 from collections.abc import Callable, Iterator
@@ -17,7 +17,7 @@ from coord.wire.opcodes import EXCHANGES, OpCode
 from coord.wire.requests import AlterRequest, ErrorReply
 
 Entry = dict[str, Any]
-"""What is told of one change: a JSON object."""
+"""One change, as a JSON object."""
 Audit = Callable[[Entry], None]
 
 OPERATIONS: Final = {
@@ -34,15 +34,14 @@ OPERATIONS: Final = {
     OpCode.ALTER: "reconfig",
     OpCode.CLOSE_SESSION: "closeSession",
 }
-"""ZooKeeper's names, but for what only coord knows; what is missing changes nothing."""
+"""ZooKeeper's names, where it has one. Other requests change nothing."""
 PATH_CHARACTERS_MAX: Final = 1000
-"""So much of a path is told."""
 
 
 def entries(
     caller: Caller, address: str, frame: bytes, outcome: tuple[int, int, bytes]
 ) -> Iterator[Entry]:
-    """Tell what became of a client's write; `outcome`: zxid, error and body of the reply."""
+    """Return the entries for a client's write; `outcome` is zxid, error and body of the reply."""
     zxid, error, body = outcome
     who = {
         "session": f"0x{caller.session_id:x}",
@@ -58,15 +57,15 @@ def entries(
 def _changes(
     opcode: OpCode, frame: bytes, error: int, body: bytes
 ) -> Iterator[tuple[str, int, Entry]]:
-    """Return operation, error and what else there is to say of each change."""
+    """Return the name, the error code and the details of each change."""
     request_type, reply_type = EXCHANGES[opcode]
     try:
         request = jute.decode(request_type, frame, BODY_AT)[0]
-    except jute.DecodeError:  # a path that is no text: it was refused
+    except jute.DecodeError:  # a path that is not UTF-8, so the write was refused
         yield OPERATIONS[opcode], error, {}
         return
     if isinstance(request, AlterRequest) and request.is_trial:
-        return  # `coord member list` and every --dry-run ask so, and change nothing
+        return  # `coord member list` and --dry-run change nothing
     reply = None if error or reply_type is None else jute.decode(reply_type, body)[0]
     if not isinstance(request, MultiRequest) or not isinstance(reply, MultiReply):
         yield OPERATIONS[opcode], error, _told(request, reply)
@@ -81,7 +80,7 @@ def _changes(
 
 
 def _told(request: Any, reply: Any) -> Entry:
-    """Say where the change is, and whom a new ACL lets in."""
+    """Return the path of a change, and its new ACL."""
     path = getattr(reply, "path", None) or getattr(request, "path", None)
     told: Entry = {} if path is None else {"path": path[:PATH_CHARACTERS_MAX]}
     acl = getattr(request, "acl", None)

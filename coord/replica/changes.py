@@ -1,20 +1,18 @@
-"""Changing who belongs to the ensemble: what clients ask for, and what the leader does by itself.
+"""The leader's side of changing the ensemble: clients' requests, and the changes that it makes
+itself.
 
-The leader itself, one change at a time:
+One change at a time, the leader:
 
-1. lets a learner vote that has caught up;
-2. lets a voter that lost its disk vote again with the new one, once that has caught up and nothing
-   was heard of the old one for a while: two processes with one id would take turns. The disks that
-   are whole must be enough to commit that; `Node.change` sees to it. One that came while the old
-   one was there has lost nothing, as a file copied to another host: it waits for longer than the
-   other process takes to start again.
+1. promotes a learner that has caught up;
+2. readmits a voter that lost its disk, once the new disk has caught up and the old one has been
+   silent for STEADY_MS: two processes with one id would take turns. `Node.change` checks that the
+   intact disks can commit this. A disk that appeared while the old one was connected may belong to
+   a configuration file copied to another host. It waits for longer than a restart takes;
+3. records the addresses of a replica that has moved. Each replica sends its own whenever it begins
+   to follow. If its file says only where it listens, the other replicas send what their files say.
 
-3. lets the configuration tell where a replica is reached that has moved: each says so whenever it
-   begins to follow. Of one whose own file tells only where it listens, the files of the others do:
-   `_missing_addresses`.
-
-All are safe whenever they are proposed. They are not done while a replica of the first release is
-a member, or is away and may be one: it does not know such entries. Who is away can be removed.
+These changes are safe at any time. They wait while a member runs the first release, which does not
+know such entries, or is away and may run it. A member that is away can be removed.
 """
 
 import contextlib
@@ -64,13 +62,13 @@ from coord.wire.requests import (
 
 LOOK_EVERY_MS: Final = 100
 STEADY_MS: Final = 2000
-"""A disk counts as the one that a replica has now when no other was heard for so long."""
+"""A new disk is readmitted when it has answered for this long without interruption."""
 RIVAL_STEADY_MS: Final = 20_000
-"""The same for one that came beside another."""
+"""The same for a disk that appeared while another one with its id was connected."""
 
 
 _HEIR: Final = lazy_pattern(r"leader=(\d{1,3})")
-"""Who is to lead: no configuration, but asked for in the same way."""
+"""A request to hand the lead over; it travels like a change of the configuration."""
 _ROLES: Final = {
     MemberRole.VOTER: "votes",
     MemberRole.OBSERVER: "observes",
@@ -80,7 +78,7 @@ _NOTHING: Final = ReconfigRequest(None, None, None, -1)
 
 
 class _RefusedError(Exception):
-    """A change that cannot be made now: ZooKeeper's error, and one sentence."""
+    """A change cannot be made now; carries ZooKeeper's error and one sentence."""
 
     def __init__(self, error: type[ZooKeeperError], reason: str) -> None:
         super().__init__(reason)
@@ -88,7 +86,7 @@ class _RefusedError(Exception):
 
 
 class Changes:
-    """The changes of one replica's ensemble."""
+    """Judges and proposes changes of the configuration while this replica leads."""
 
     def __init__(
         self, node: Node, links: Links, settings: ReplicaSettings, tell: Callable[[str], None]
@@ -100,29 +98,29 @@ class Changes:
         """A member that has not answered for this long is away."""
         self._tell = tell
         self._heard: dict[int, tuple[int, int]] = {}
-        """The disk of each member that answers, and since when."""
+        """By member: the disk that answers, and since when."""
         self._looked_ms = 0
         self._placed: dict[int, MemberAddresses] = {}
-        """Where replicas have said that they are, until the configuration says so."""
+        """The addresses that replicas have sent, until the configuration has them."""
         self._asked: deque[tuple[int, ChangeRequest, int]] = deque()
-        """At which replica, what, and when."""
+        """The unanswered requests, each with its replica and its time of arrival."""
 
     def ask(self, replica: int, request: ChangeRequest, now_ms: int) -> None:
-        """A client of a replica asks for something."""
+        """Queue the request of a client at `replica`."""
         self._asked.append((replica, request, now_ms))
 
     def answers(
         self, machine: StateMachine, applied_index: int, now_ms: int
     ) -> Iterator[tuple[int, ChangeReply]]:
-        """Answer one after the other, each with the replica that it goes to.
+        """Answer the queued requests in order; return each reply with the replica that it goes to.
 
-        A change waits a while for the end of the one before it, which its client may have been told
-        of already, or which nobody asked for. If that has removed this leader, the next one is to
-        be asked.
+        A reconfig waits up to an election timeout for the previous change to end: its client may
+        have seen that change answered, or the leader may have begun it. If that change has removed
+        this leader, the request goes back to be sent to the next one.
         """
         newest = self._node.configuration
         if newest is not None and applied_index < newest.index <= self._node.commit_index:
-            return  # a request's version is checked against the state, which lacks this one
+            return  # the state lacks the version that a request is checked against
         version, levels = machine.configuration_version, {}
         if machine.settings.format_level < SEVENTH_RULES:
             levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
@@ -142,13 +140,17 @@ class Changes:
 
     @property
     def _is_removed(self) -> bool:
-        """Whether this leader only waits for somebody who takes over."""
+        """Whether this leader is no voter any more, and only waits for a successor."""
         return self._node.is_settled and not self._node.membership.is_voter
 
     def _answer(
         self, request: ChangeRequest, now_ms: int, version: int, levels: Mapping[int, int]
     ) -> ChangeReply:
-        """Carry out what a client asked for; `version` is that of the configuration's znode."""
+        """Carry out a request.
+
+        `version` is that of the configuration's znode. `levels` has the format levels of the
+        members that may not know such entries, and 0 for those that are away.
+        """
         self._note_disks(now_ms)
         if request.opcode == OpCode.ALTER:
             return self._alter(request, version, levels)
@@ -163,7 +165,7 @@ class Changes:
     def _alter(
         self, request: ChangeRequest, version: int, levels: Mapping[int, int]
     ) -> ChangeReply:
-        """The same for coord's own clients, who are told why not, or what would be."""
+        """The same for coord's own clients, which get the reason of a refusal, and dry runs."""
         asked, _ = jute.decode(AlterRequest, request.request)
         before = self._node.configuration
         assert before is not None, "a leader has a configuration"
@@ -187,7 +189,7 @@ class Changes:
     def _judge(
         self, wanted: ReconfigRequest, version: int, levels: Mapping[int, int], *, forgives: bool
     ) -> Configuration:
-        """Return what can be proposed now; raises _RefusedError."""
+        """Return the configuration to propose; raises _RefusedError."""
         now = self._node.configuration
         assert now is not None, "a leader has a configuration"
         if any(levels.values()):
@@ -208,9 +210,9 @@ class Changes:
         return changed
 
     def _why_no_heir(self, configuration: Configuration) -> str:
-        """Say who is missing to elect another leader, if this one is to vote no more; "": nobody.
+        """If this leader is to lose its vote, say which voters are missing to elect a successor.
 
-        It would hand over when the change is done, and writes would stop.
+        Without a successor, writes would stop when the change is done.
         """
         own = configuration.member(self._node.disk[0])
         is_voter = own is not None and own.role == MemberRole.VOTER
@@ -241,11 +243,11 @@ class Changes:
             self._node.resign(heir)
 
     def _told(self, configuration: Configuration) -> EnsembleTold:
-        """Say what a configuration says, and who of it is there."""
+        """Describe a configuration, and which of its members are present."""
         level, heard = self._disks(), {n: disk_id for n, (disk_id, _since) in self._heard.items()}
         level[self._node.disk[0]] = heard[self._node.disk[0]] = self._node.disk[1]
         settings = jute.decode_all(Settings, configuration.settings)
-        # Until a change is over the disks before it may be needed, should this leader fail.
+        # Until a change is over, a new leader may need the disks of the old configuration.
         is_other = configuration is not self._node.configuration
         members = tuple(
             MemberTold(
@@ -277,17 +279,17 @@ class Changes:
         return index
 
     def forget(self) -> None:
-        """This replica leads no more, or another does: what was heard is out of date."""
+        """Forget all requests and observations, because the leader has changed."""
         self._heard.clear()
         self._placed.clear()
         self._asked.clear()
 
     def placed(self, replica: int, where: MemberAddresses) -> None:
-        """A replica has said where it is reached."""
+        """Take the addresses that a replica has sent."""
         self._placed[replica] = where
 
     def tick(self, now_ms: int, level: int) -> None:
-        """Let those vote that have caught up (rules 1 and 2)."""
+        """Propose the leader's own changes (rules 1 to 3)."""
         if now_ms - self._looked_ms < LOOK_EVERY_MS:
             return
         self._looked_ms = now_ms
@@ -319,14 +321,14 @@ class Changes:
         replica. There is no way back: a release that does not know the level exits with one line.
         """
         node = self._node
-        configuration = node.configuration  # the newest in the log, also while it is not committed
+        configuration = node.configuration  # the newest in the log, even if uncommitted
         if configuration is None or not node.may_change:
             return
         settings = jute.decode_all(Settings, configuration.settings)
         level = min([FORMAT_LEVEL, *self._levels().values()])
         if level > settings.format_level and node.want_log():
             newer = jute.encode(attrs.evolve(settings, format_level=level))
-            with contextlib.suppress(ChangeRefusedError):  # who is just back may be behind: later
+            with contextlib.suppress(ChangeRefusedError):  # a member is behind: retry later
                 node.change(attrs.evolve(configuration.alone, settings=newer))
 
     def _levels(self) -> dict[int, int]:
@@ -349,7 +351,7 @@ class Changes:
         return [each for each in (self._settings.addresses if own else None, others) if each]
 
     def _attempt(self, configuration: Configuration) -> bool:
-        """Propose it; if that cannot be now, the next look may find more of them in contact."""
+        """Propose a configuration if that is possible now; a later tick tries again."""
         try:
             self._propose(configuration)
         except (ChangeRefusedError, NotLeading, Backlogged):
@@ -364,9 +366,9 @@ class Changes:
                 self._heard[peer.peer] = peer.disk_id, now_ms
 
     def _disks(self) -> dict[int, int]:
-        """The disks of the members that have caught up, and know that they are members.
+        """Return the disks of the members that have caught up, and know that they are members.
 
-        Who was removed and comes back at once may be about to end.
+        A replica that was removed and added again at once may be about to exit.
         """
         now = self._node.configuration
         if now is None:
@@ -383,10 +385,9 @@ class Changes:
 def _missing_addresses(
     ruling: Configuration, known: Iterable[EnsembleMember]
 ) -> ChangeRequest | None:
-    """Return what tells the leader addresses that the ensemble lacks, and this file has.
+    """Return a request that gives the leader addresses from this replica's file, if it lacks any.
 
-    Who founds an ensemble may know of itself only where it listens, as by the files that people
-    have for ZooKeeper's image.
+    A founder may know only where it listens, as with the files for ZooKeeper's container image.
     """
     ours = {member.id: member for member in known}
     ports = jute.decode_all(Settings, ruling.settings).election_port_of
@@ -407,7 +408,7 @@ def _missing_addresses(
 
 
 def news_in(configuration: Configuration, before: Configuration | None) -> Iterator[str]:
-    """Say what becomes of each member, or else that settings change; for people."""
+    """Describe a change for the log: what happens to each member, or else to the settings."""
     known = {member.id: member for member in before.members} if before else {}
     for member in configuration.members:
         old, name = known.pop(member.id, None), f"replica {member.id}"
@@ -423,13 +424,13 @@ def news_in(configuration: Configuration, before: Configuration | None) -> Itera
 
 
 def _dialed(ruling: str, own: str) -> str:
-    """Return the address in one's own file where that can be dialled and the other cannot."""
+    """Return the address from this replica's file if only that one can be dialled."""
     is_better = own and is_for_listening(ruling) and not is_for_listening(own)
     return own if is_better else ruling
 
 
 def _is_change(request: ChangeRequest) -> bool:
-    """Whether an entry is to be appended; else a client asks, or wants another leader."""
+    """Whether a request appends an entry; a query and a dry run do not."""
     if request.opcode == OpCode.RECONFIG:
         return True
     asked, _ = jute.decode(AlterRequest, request.request)

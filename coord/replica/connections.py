@@ -1,13 +1,10 @@
-"""One client's connection as its replica sees it: what is owed to it, in order.
+"""One client's connection: its session, and the queue of its unanswered requests.
 
-Replies leave in the order of the requests. A write, or a sync, stands in the queue as an
-`InFlightRequest`; a read that comes behind one stands there as it came, and is answered when that
-is, before the next operation is applied. Pings are not queued. What is put out while a reply is
-still being built is held behind it: see `outbox`.
+Replies leave in the order of the requests. A write or a sync is queued as an `InFlightRequest`. A
+read behind one is queued as its frame, and is answered right after it, before the next operation is
+applied. Pings are not queued. A request that cannot begin yet is parked: see `back_pressure`.
 
-Requests that cannot be begun yet are parked as they came: see `back_pressure`.
-
-What a connection holds is written here alone; others read it, and call what says what has happened.
+Only a connection's own methods change its fields.
 """
 
 from collections import deque
@@ -25,21 +22,19 @@ from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 
 QUEUE_LENGTH_MAX: Final = 4000
-"""Requests of one connection that wait for an answer; beyond it, it is not read from. Pipelining
-clients keep a few hundred in flight; ZooKeeper's limit for a whole server is 1000."""
+"""With more unanswered requests, a connection is not read from. Pipelining clients keep a few
+hundred in flight; ZooKeeper's limit for a whole server is 1000."""
 QUEUE_BYTES_MAX: Final = 4 << 20
-"""The same in bytes: four of the largest frames, unless longer ones are let in."""
+"""The same in bytes: four frames of the default maximum."""
 PARKED_BYTES: Final = 1 << 10
-"""What a parked request counts for beside its own bytes: some 4000 may be."""
+"""What a parked request counts for beside its own bytes, so that about 4000 can be parked."""
 OUTBOX_PAUSE_BYTES: Final = 256 << 10
-"""With this much unsent, requests of the connection are parked: the kernel holds more than enough
-to keep any network busy."""
+"""With this much unsent, further requests are parked: the kernel holds enough for any network."""
 OUTBOX_STOP_BYTES: Final = 4 << 20
-"""With this much it is not read from: what is parked adds nothing, but pings and events do."""
+"""With this much unsent, the connection is not read from: pings would still add to it."""
 
 KEPT_PAUSE_BYTES: Final = 64 << 10
-"""With this much kept until there is a session, it is not read from: clients seldom send more than
-a few requests before they are answered."""
+"""With this much received before there is a session, the connection is not read from."""
 
 GREETING_MS: Final = 10_000
 """A connection that has not asked for a session by then is cut, as in ZooKeeper."""
@@ -47,7 +42,7 @@ CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 
 
 class InFlightRequest:
-    """A request whose answer is not known yet."""
+    """A request whose reply is not known yet."""
 
     def __init__(
         self, connection: "Connection", xid: int, opcode: int, since_ms: int, size: int
@@ -57,19 +52,18 @@ class InFlightRequest:
         self.opcode = opcode
         self.since_ms = since_ms
         self.size = size
-        """Bytes that it counts for in its connection's budget."""
         self.audited: bytes | None = None
-        """What was asked, if its outcome goes to the audit log."""
+        """The request's frame, if its outcome goes to the audit log."""
         self.reply: bytes | None = None
-        """The frame, once it is known."""
+        """The frame of the reply, once it is known."""
         self.reads_bytes = 0
-        """About how long the answers to the reads before it are, which stand behind another one."""
+        """The estimated size of the replies to the queued reads right before it."""
         self.answer: tuple[int, bytes] | None = None
-        """Error and body of an answer that bears the zxid of the state in which it leaves."""
+        """Error and body of a reply that gets its zxid only when it leaves."""
 
 
 class Connection(Outbox):
-    """State of one client connection; the driver moves its bytes."""
+    """A client's session and its queued and parked requests; the base class holds its output."""
 
     def __init__(
         self,
@@ -79,7 +73,7 @@ class Connection(Outbox):
         now_ms: int,
         request_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
-        """`address` is the peer's, as `host:port`, for people."""
+        """`address` is the client's `host:port`."""
         super().__init__(transport, identities)
         self.address = address
         self.protocol = ServerConnection(request_bytes_max)
@@ -88,32 +82,30 @@ class Connection(Outbox):
         self._have_no_session(identities)
 
         self.queue: deque[InFlightRequest | bytes] = deque()
-        """Unanswered requests in order; reads stand there only behind others."""
         self.queue_bytes = 0
         self.owed_bytes = 0
-        """About how long the answers to the reads will be that a write stands behind."""
+        """The sum of the queued requests' `reads_bytes`."""
         self.longest_write = 0
-        """Of those in the queue: what reads behind it may find where there is little yet."""
+        """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
-        """The sync in the queue that is not answered: all that comes behind it is parked."""
+        """The unanswered sync in the queue; all requests behind it are parked."""
         self.parking = False
-        """Whether requests are parked as they come."""
+        """Whether new requests go to `parked`."""
         self.parked: deque[bytes] = deque()
-        """Those requests; they count in `queue_bytes`."""
+        """They count in `queue_bytes`."""
         self.paused = False
-        """Whether reading from it is stopped."""
+        """Whether the driver must not read from the socket."""
         self.long_bytes = 0
-        """The length of the request for which it has room in `long_requests`."""
+        """The length of the request for which `LongRequests` has reserved room."""
         self.stops = 0
-        """For how many reasons it is not read from, beside its own budget."""
+        """How many reasons other than its own budget keep it paused."""
         self.unread_bytes = 0
-        """What waited in the socket at the last look, while it was not read from."""
-        # Its end comes in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each includes those
-        # before it.
+        """The socket's backlog at the last tick while it was paused."""
+        # A connection ends in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each implies the
+        # earlier ones.
         self.ending = False
-        """What its client sends is ignored: it has asked for the end of the session, or is cut."""
+        """Further requests are ignored: the client has sent closeSession, or is cut off."""
         self.closed = False
-        """Its socket is gone."""
 
     def _have_no_session(self, identities: tuple[Id, ...]) -> None:
         self.caller = Caller(
@@ -121,55 +113,54 @@ class Connection(Outbox):
         )
         self.session_id = self.attachment = self.timeout_ms = 0
         self.resumed_zxid = 0
-        """What its client has seen in the session that it resumes."""
+        """The newest zxid that the client has seen in the session that it resumes."""
         self.is_local = False
-        """Whether this replica knows its session alone; see `local_sessions`."""
+        """Whether only this replica knows the session; see `local_sessions`."""
         self.accepts_read_only = False
-        """Whether its client has said that reading is enough."""
         self.is_read_only = False
-        """Whether its client was admitted without a session, to read; see `admission`."""
+        """Whether the client was admitted only to read; see `admission`."""
         self.head = b""
         """Start of every operation of this connection: session, attachment, identities."""
         self.lease_lost_ms = -1
-        """When this replica lost its lease while the connection was open; -1: it holds."""
+        """When this connection first found the replica without a lease; -1: the lease holds."""
 
     # -------------------------------------------------------------------------------- its session
 
     def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
-        """Its client has greeted; this timeout is what it may have."""
+        """Note the client's ConnectRequest and the timeout that it is granted."""
         self.timeout_ms = timeout_ms
         self.resumed_zxid = resumed_zxid
         self.accepts_read_only = read_only
 
     def attach(self, session_id: int, attachment: int, now_ms: int) -> None:
-        """It has a session from now on; attachment 0: this replica knows it alone."""
+        """Give the connection its session; attachment 0 is a local session."""
         self.is_local = not attachment
         if attachment:
-            self.queue.popleft()  # what asked for it
+            self.queue.popleft()  # the ATTACH
         self.session_id = self.caller.session_id = session_id
         self.attachment = attachment
         self.heard_ms = now_ms
         self.identify()
 
     def upgrade(self) -> None:
-        """Its session is one of the ensemble from the next operation on."""
+        """Make a local session one of the ensemble, from the next operation on."""
         self.is_local = False
         self.attachment = 1
         self.identify()
 
     def identify(self) -> None:
-        """Let its operations, and the events from now on, go by who its client is by now."""
+        """Use the client's present identities for its operations and events from now on."""
         self.catch_up()
         self.identities = self.caller.identities
         self.head = operation_head(self.session_id, self.attachment, self.identities)
 
     def admit_to_read(self, now_ms: int) -> None:
-        """It is served without a session."""
+        """Serve the client read-only."""
         self.is_read_only = True
         self.heard_ms = now_ms
 
     def keep_alive(self, now_ms: int) -> None:
-        """Its client shows life by other means than by what is read from it."""
+        """Count the client as heard, though nothing was read from it."""
         self.heard_ms = now_ms
 
     # ------------------------------------------------------------------------------- its requests
@@ -189,7 +180,7 @@ class Connection(Outbox):
         return events
 
     def reset_counts(self) -> tuple[int, int]:
-        """Count requests and replies from 0; return how many there were."""
+        """Count requests and replies from 0; return the counts so far."""
         counted = self.received_count, self.sent_count
         self.received_count = self.sent_count = self.last_operation = 0
         return counted
@@ -206,25 +197,25 @@ class Connection(Outbox):
             self.ending = True
 
     def add_read(self, frame: bytes) -> None:
-        """Put a read at the end of the queue, behind a request whose answer is not known."""
+        """Queue a read behind an unanswered request."""
         self.queue.append(frame)
         self.queue_bytes += len(frame)
 
     def add_sync(self, request: InFlightRequest) -> None:
-        """The same with a request that everything behind it has to wait for."""
+        """Queue a request that all later ones must wait for."""
         self.add(request)
         self.sync = request
         self.parking = True
 
     def answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
-        """The leader has answered it: what is behind it has to wait no longer."""
+        """Set the reply of that request; the later ones need wait no longer."""
         request.answer = error, body
         self.sync = None
 
     def next_read(self, zxid: int) -> bytes | None:
-        """Send what is answered at the head of the queue; return the read behind that, if any.
+        """Send the known replies at the head of the queue; remove and return a read behind them.
 
-        `zxid` is that of the state as it is now.
+        `zxid` is that of the present state.
         """
         queue = self.queue
         while queue:
@@ -249,29 +240,29 @@ class Connection(Outbox):
     # --------------------------------------------------------------------------- when it must wait
 
     def pause(self) -> None:
-        """Do not read from it for now."""
+        """Stop reading from the socket."""
         self.paused = True
         self.unread_bytes = 0
 
     def have_room(self, size: int) -> None:
-        """It may go on with a long request of this length; 0: it has room no longer."""
+        """Note the room that is reserved for a long request; 0: none."""
         self.long_bytes = size
 
     def stop(self) -> None:
-        """Do not read from it until `lift_stop`; `back_pressure` has to look at it."""
+        """Add a reason to pause; it takes effect at the next `BackPressure.check`."""
         self.stops += 1
 
     def lift_stop(self) -> None:
-        """One reason less not to read from it."""
+        """Remove one reason to pause."""
         self.stops -= 1
 
     def read_on(self) -> None:
-        """Read from it again."""
+        """Read from the socket again."""
         self.paused = False
         self.transport.wake()
 
     def park_next(self, *, is_needed: bool = True) -> None:
-        """Let the next requests wait, or, where there is no need for that, begin as they come."""
+        """Begin, or end, parking new requests."""
         self.parking = is_needed
 
     def park(self, frame: bytes) -> None:
@@ -280,16 +271,16 @@ class Connection(Outbox):
         self.queue_bytes += len(frame) + PARKED_BYTES
 
     def park_first(self, frame: bytes) -> None:
-        """Keep a request for later that was already begun."""
+        """Park a request ahead of the others."""
         self.parking = True
         self.parked.appendleft(frame)
         self.queue_bytes += len(frame) + PARKED_BYTES
 
     def park_reads(self) -> bool:
-        """Keep the reads for later that no request stands behind; whether none is left then.
+        """Park the reads at the end of the queue; return whether the queue is empty then.
 
-        Others cannot wait: the write behind them may be applied any moment, and they must not see
-        it.
+        A read before a write cannot be parked: it must not see that write, which may be applied at
+        any moment.
         """
         queue = self.queue
         while queue and isinstance(frame := queue[-1], bytes):
@@ -299,40 +290,40 @@ class Connection(Outbox):
         return not queue
 
     def unpark(self) -> bytes:
-        """Return the first of the requests that were kept, to be handled now."""
+        """Remove and return the first parked request."""
         frame = self.parked.popleft()
         self.queue_bytes -= len(frame) + PARKED_BYTES
         self.parking = False
         return frame
 
     def drop_parked(self) -> None:
-        """Forget the requests that were kept."""
+        """Forget the parked requests."""
         while self.parked:
             self.unpark()
         self.parking = False
 
     def hold(self, reply: SlicedReply) -> None:
-        """Let all that is written from now on wait, and what is asked."""
+        """Also park new requests while a long reply is being built."""
         super().hold(reply)
         self.parking = True
 
     # ------------------------------------------------------------------------------- how it ends
 
     def finish(self, fault: str = "") -> None:
-        """Hear no more of its client, and close once everything is sent."""
+        """Ignore further requests, and close once everything is sent."""
         self.ending = True
         super().finish(fault)
 
     def abort(self) -> None:
-        """Forget what was asked, and close without sending what is left."""
+        """Forget all requests, and close without sending what is left."""
         self.queue.clear()
         self.drop_parked()
         super().abort()
 
     def is_overdue(self, now_ms: int, *, has_lease: bool) -> bool:
-        """Whether it must be cut now: nothing was heard, or taken, or may be promised, for long."""
+        """Whether the greeting, the sending of the last reply or the lease is overdue."""
         if self.close_when_sent:
-            return self.is_left(now_ms)
+            return self.is_finish_overdue(now_ms)
         if not self.timeout_ms:
             return now_ms - self.opened_ms > GREETING_MS
         if has_lease:
@@ -345,10 +336,10 @@ class Connection(Outbox):
         return now_ms - self.lease_lost_ms > self.timeout_ms * 2 // 3
 
     def is_heard(self) -> bool:
-        """Whether its client shows life by other means than by what is read from it.
+        """Whether the client shows signs of life though nothing is read from it.
 
-        It takes what is sent to it: some clients say nothing while they have replies to read. Or it
-        is not read from, and goes on sending, or has to wait for us.
+        It does if it reads its replies: some clients send nothing meanwhile. A paused client also
+        does if it keeps sending, or waits for this replica.
         """
         if self.has_taken:
             return True
@@ -359,7 +350,7 @@ class Connection(Outbox):
 
     @property
     def over_budget(self) -> bool:
-        """Whether its client must wait before more is read."""
+        """Whether the connection must be paused."""
         return (
             len(self.queue) > QUEUE_LENGTH_MAX
             or self.queue_bytes > QUEUE_BYTES_MAX
@@ -369,10 +360,7 @@ class Connection(Outbox):
         )
 
     def let_go(self) -> None:
-        """It is over: keep nothing of what it had, nor who refers to it.
-
-        So its memory is free at once, and not when the collector finds the circle.
-        """
+        """Drop all buffers and circular references, so that the memory is freed at once."""
         self.closed = self.cut = self.close_when_sent = self.ending = True
         self.queue.clear()
         self.drop_parked()
@@ -419,4 +407,4 @@ def host_of(address: str) -> str:
 
 
 def _unheard(_event: int, _path: bytes, _zxid: int) -> None:
-    """Tell nobody."""
+    """Drop an event."""

@@ -1,25 +1,23 @@
-"""A replica whose state is not what the others have: how it is found out, and how it comes back.
+"""Detects a replica whose state differs from the others', and reloads its state.
 
-Every report tells the leader the digest of its sender's state; the leader knows its own after each
-of the last entries. A state that went wrong stays wrong, so the newest comparison counts.
+Every report gives the leader the digest of its sender's state, and the leader keeps its own digests
+of recent entries. A wrong state stays wrong, so the newest comparison counts.
 
-Rules of the comparison:
+D1. The leader reloads its own state when more replicas differ from it than agree, itself included.
+    So one replica alone cannot outvote the leader.
+D2. Otherwise the leader tells the replicas that differ, and they reload.
+D3. The leader judges only when it has compared all replicas in contact at or after the first
+    differing entry, or after WAIT_MS. Else a wrong leader would send its state to the first replica
+    that differs, which would then confirm it.
 
-D1. The leader is outvoted, and reloads its own state, when more replicas differ from it than agree
-    with it (itself included). One replica alone cannot tell the leader that it is wrong.
-D2. Otherwise those who differ are told so, and reload.
-D3. Nobody is judged before all who are in contact were compared after the entry at which somebody
-    differed first, or a while has passed: a wrong leader would hand out its state to the first one,
-    and be confirmed by it.
+A replica also reloads when its tree is damaged. Its log is intact, so it still votes, stores and
+acknowledges. But it serves no client, applies nothing, writes no checkpoint and is no candidate. It
+asks the leader for a snapshot until it has one:
 
-A replica that reloads, for this or because its tree is damaged, has a log that is whole, so it goes
-on to vote, to store and to acknowledge. But it serves nobody, applies nothing, flushes nothing and
-stands in no election; it asks the leader for a tree, again and again. Rules of that:
-
-D4. Trusted again is only a tree that came whole, of which the log holds the entry it stands at and
-    all after it, that entry committed and durable: then the log names the new tree, and what
-    follows that entry is applied to it. The log itself is not touched, nor what was promised.
-D5. A log that does not reach up to the tree may take it as any replica does that is far behind:
+D4. The replica trusts a complete snapshot if its log holds the snapshot's last entry, committed and
+    flushed, and all entries after that. The log then names the new tree, and the later entries are
+    applied to it. The entries and the promises are not touched.
+D5. If the log ends before the snapshot, the replica is simply far behind, and
     `Node.snapshot_received` decides.
 """
 
@@ -33,7 +31,7 @@ from coord.replica.messages import TreeRequest, encode
 from coord.replica.transfers import SnapshotStore
 
 WAIT_MS: Final = 2000
-"""So long at the most; reports come every 100 ms."""
+"""Reports arrive every 100 ms."""
 
 
 class StateDiffersError(Exception):
@@ -41,20 +39,20 @@ class StateDiffersError(Exception):
 
 
 class DivergenceCheck:
-    """What a leader has compared in its term."""
+    """The comparisons that a leader has made in its epoch."""
 
     def __init__(self) -> None:
         self._agreed: dict[int, int] = {}
-        """Replica -> the newest entry after which its state was the leader's."""
+        """By replica: the newest entry after which its state equalled the leader's."""
         self._differs: dict[int, int] = {}
-        """Replica -> the entry after which it was first seen not to be."""
+        """By replica: the entry after which its state was first seen to differ."""
         self._since_ms = -1
-        """Since when somebody differs; -1: nobody does."""
+        """Since when some replica has differed; -1: none does."""
         self.wrong: dict[int, int] = {}
-        """Those of `_differs` who were found to be wrong, the leader being right."""
+        """The part of `_differs` that was judged wrong (D2)."""
 
     def compared(self, replica: int, index: int, *, agrees: bool) -> None:
-        """The states of a replica and of the leader after an entry were compared."""
+        """Take the result of comparing a replica's digest after entry `index`."""
         if agrees:
             self._agreed[replica] = index
             self._differs.pop(replica, None)
@@ -62,14 +60,14 @@ class DivergenceCheck:
             self._differs.setdefault(replica, index)
 
     def forget(self, replica: int) -> None:
-        """A replica has another state now, or none."""
+        """Forget a replica that has another state now, or none."""
         for known in (self._agreed, self._differs, self.wrong):
             known.pop(replica, None)
 
     def judge(self, in_contact: AbstractSet[int], now_ms: int) -> int:
-        """Find out who is wrong, of the other replicas that have a state, and the leader.
+        """Update `wrong`; if the leader is outvoted, return the first differing entry, else 0.
 
-        Returns the entry after which it is the leader, 0 when it is not.
+        `in_contact` are the other replicas that have reported a state recently.
         """
         differ = {replica: at for replica, at in self._differs.items() if replica in in_contact}
         if not differ:
@@ -90,11 +88,11 @@ class DivergenceCheck:
 
 
 ASK_EVERY_MS: Final = 500
-"""Between two requests; the leader may have to flush first."""
+"""The leader may have to write a checkpoint before it can answer."""
 
 
 class Reload:
-    """One replica's reload, needed or not."""
+    """Fetches a snapshot for a replica without a trusted state."""
 
     def __init__(self, node: Node, links: Links, trees: SnapshotStore, *, is_needed: bool) -> None:
         self._node = node
@@ -107,13 +105,13 @@ class Reload:
             node.abstain(abstains=True)
 
     def end(self) -> None:
-        """A trusted state is in place."""
+        """Note that a trusted state is in place."""
         self.is_needed = False
         self._received = None
         self._node.abstain(abstains=False)
 
     def tick(self, now_ms: int, leader: int, *, is_receiving: bool) -> InstalledSnapshot | None:
-        """Ask the leader (0: there is none); the tree that is to be trusted now, or None."""
+        """Ask the leader, if there is one; return a snapshot once it can be trusted (D4)."""
         received = self._received
         if received is not None:
             if self._node.has_stored(received):

@@ -1,4 +1,4 @@
-"""What a replica is started with, and what its driver does for it."""
+"""What a replica is started with, and what it needs from the driver that runs it."""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
@@ -17,7 +17,7 @@ from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import Id
 
 Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
-"""What has come since the last round, as calls of the replica's verbs and their arguments."""
+"""The input since the last round, as functions for the round to call and their arguments."""
 
 
 @frozen(kw_only=True)
@@ -50,27 +50,26 @@ class ClientLimits:
 
 @frozen(kw_only=True)
 class ReplicaSettings:
-    """What a replica goes by: its file."""
+    """A replica's settings, from its configuration file."""
 
     node: NodeSettings
-    """Its part in consensus."""
     tick_ms: int
-    """Unit of session timeouts; half of it is the lease L."""
+    """The unit of session timeouts; a lease lasts for half of it."""
     limits: ClientLimits = attrs.Factory(ClientLimits)
     addresses: MemberAddresses | None = None
-    """Where it is reached; None: as the configuration says."""
+    """Where others reach this replica; None: as the ensemble's configuration says."""
     joins: bool = False
-    """An ensemble that serves was asked for the other members."""
+    """The list of members came from a running ensemble."""
     readmits: bool = True
-    """Whether this replica, when it leads, takes members back that lost their disks."""
+    """Whether this replica, as leader, lets members that lost their disks vote again."""
     super_digest: str | None = None
-    """The super user here, as long as the ensemble has none."""
+    """The super user at this replica, as long as the ensemble has none."""
     super_users: frozenset[Id] = frozenset()
-    """Who else is one here, by certificate or login."""
+    """Further super users, by certificate or login."""
     begin_login: Callable[[bytes], Login] | None = None
-    """Begins a client's login by SASL, by its first token; None: nobody can."""
+    """Begins a SASL login from its first token; None: SASL is off."""
     audit: Audit | None = None
-    """Takes what is told of each write of its clients; None: nothing is."""
+    """Takes the audit log's entries; None: there is no audit log."""
     budget: Budget = BUDGET
     """The same at all replicas; a simulation has a smaller one."""
 
@@ -80,51 +79,50 @@ class RecoveredState:
     """What a replica finds on its disk."""
 
     start: int
-    """Which start of a process this is: later ones of one replica have greater numbers."""
+    """The number of this process; each later process of the replica has a greater one."""
     log: LogReader
-    """The log, also while it is written."""
     hard: HardState
-    """The hard state; what is applied is committed."""
+    """Its commit index covers all that is applied."""
     store: Store
-    """The state as it was flushed last."""
+    """The state at the last checkpoint."""
     applied: LogPosition
-    """It is the state after this entry."""
+    """The last entry that the state includes."""
     configuration: bytes
     """The configuration in force there, encoded; b"" for none."""
     lacks_state: bool = False
-    """The store is an empty one: the state has to come from the leader."""
+    """The store is empty, and the state must come from the leader."""
 
 
 class Driver(Protocol):
-    """What runs a replica: it has the clocks, the sockets and the disk."""
+    """Runs a replica: owns the clocks, the sockets and the disk."""
 
     @property
     def backups(self) -> Backups | None:
-        """Where clients take backups; None: nowhere."""
+        """The source of backups for clients, if there is one."""
 
     def now_ms(self) -> int:
-        """Milliseconds of the clock whose time `Replica.round` is told, right now."""
+        """Read the monotonic clock that `Replica.round` goes by."""
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970."""
 
     def send(self) -> None:
-        """Send what was put out so far: others wait for it, and what comes now takes a while."""
+        """Send all output now, in the middle of a round."""
 
     def applied(self, index: int, size: int) -> None:
-        """An entry of this many bytes was applied."""
+        """Note that an entry of `size` bytes was applied."""
 
     def install(self) -> Store:
         """Open the tree that the log names now, in place of the present one."""
 
     def name_tree(self, name: str) -> None:
-        """Let the log name a received tree, durably, in place of one that was not to be trusted."""
+        """Make the log name a received tree, durably, in place of an untrusted one."""
 
     def answer_command(self, word: str) -> bytes | Slices:
-        """Return what a four-letter word is answered with."""
+        """Return the answer to a four-letter word."""
 
     def warn(self, line: str) -> None:
-        """One line for the operator."""
+        """Log a warning."""
 
     def complain(self, line: str) -> None:
-        """The same where a fault that goes on has the same line each time."""
+        """Log a warning that repeats, with the same text, as long as a fault lasts."""

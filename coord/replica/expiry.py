@@ -1,25 +1,25 @@
-"""What has lived for too long: sessions that nobody hears, and znodes with a lifetime.
+"""Decides when a session is overdue, and how old a container or TTL node is.
 
-Which sessions are overdue is kept by the leader, from the reports of all replicas. T is a session's
-timeout, L half a tick.
+The leader judges sessions by the reports of all replicas. T is a session's timeout, L is half a
+tick. A session's home is the replica that reported it last.
 
-1. A session with a home (the replica that reported it last) is overdue when a report of that home,
-   sent T or more after the report that showed it last, shows it no more. Both times are the home's
-   own clock, so no two clocks are compared. By this leader's clock T has passed, too.
-2. When the home has been silent for T + L, its sessions are overdue.
-3. A session has no home until a report shows it that was made with its newest attachment applied:
-   replicas report those of all their connections when they attach, and again to each new leader.
-   Without a home it is overdue T + 2L after it attached or the term began. Who has not applied the
-   attachment yet may turn out to be its home, so that time begins with their last report instead,
-   but at most T later: no client waits longer for its connection.
-4. Silence counts only against who could have been heard. A leader that stood still, or reached no
-   quorum, for a time P > L, heard nobody, and nobody could resume a session anywhere. Then every
-   silence is shorter by 2P: it does not count P, and whoever tried in vain meanwhile tries less and
-   less often, so gets as much again to come back. After a long pause that is all of T.
-5. The same for the sessions of a home that stood still, which shows in the times of its reports.
+1. A session is overdue when its home sends a report without it, T or more after the last report
+   with it. Both times are of the home's clock, so no two clocks are compared. T must have passed on
+   the leader's clock, too.
+2. When a home has been silent for T + L, its sessions are overdue.
+3. A session has no home until a replica that has applied its newest attachment reports it. Replicas
+   report a session when it attaches, and all their sessions to each new leader. A session without a
+   home is overdue T + 2L after it attached or the epoch began. But a replica that has not applied
+   the attachment may still turn out to be the home. So the time counts from the last report of such
+   a replica, though at most T later: no client waits longer for its connection.
+4. Silence counts only while a client could have been heard. If the leader was paused or had no
+   quorum for a time P > L, no client could resume its session anywhere. The leader then shortens
+   every silence by 2P: once for the pause, and once more because clients that failed meanwhile have
+   backed off. After a long pause, every session has all of T again.
+5. The same holds for the sessions of a home that was paused, which shows in its reports' times.
 
-Rule 4 does not simply begin all silences anew: where a machine stops for a moment now and then, the
-sessions of dead clients would live for ever.
+Rule 4 does not simply restart all timeouts: on a machine that often pauses briefly, the sessions of
+dead clients would live for ever.
 """
 
 import heapq
@@ -30,47 +30,46 @@ from typing import Final
 from coord.frozen import define
 
 NO_CLOCK: Final = 1 << 62
-"""Later than any time: no report can show that its home stood still since then."""
+"""Later than any time, so that the next report cannot look like the end of a pause."""
 
 
 @define
 class _Watched:
     timeout_ms: int
-    """Negotiated timeout T."""
     home: int
-    """Replica that reported it last; 0: none yet."""
+    """0: none yet."""
     touched_ms: int
-    """The home's clock in the report that showed it last; -1: no report since it attached."""
+    """The home's time in the last report that listed it; -1: there was none since it attached."""
     heard_ms: int
-    """This leader's clock at that moment."""
+    """The leader's time when that report arrived."""
     attached_index: int
-    """Entry of its newest attachment, or 0 when that was before this term."""
+    """The entry of its newest attachment; 0 if that was before this epoch."""
     look_ms: int
-    """When it is to be looked at next."""
+    """When to check it next."""
 
 
 @define
 class _Home:
     sent_ms: int
-    """The replica's clock in its newest report."""
+    """The replica's time in its newest report."""
     received_ms: int
-    """This leader's clock when that report came."""
+    """The leader's time when that report arrived."""
     index: int
-    """Newest entry that it had applied."""
+    """The last entry that the replica had applied."""
 
 
 class SessionExpiry:
-    """One leader's term of watching sessions."""
+    """The timeouts of all sessions, as one leader sees them in one epoch."""
 
     def __init__(self, lease_ms: int) -> None:
-        """`attached` then names all sessions that exist."""
+        """The leader then calls `attached` for every existing session."""
         self._lease_ms = lease_ms
         self._homes: dict[int, _Home] = {}
         self._sessions: dict[int, _Watched] = {}
         self._due: list[tuple[int, int]] = []
 
     def attached(self, session: int, timeout_ms: int, now_ms: int, index: int = 0) -> None:
-        """A session was opened or resumed by this entry; 0: it was there when the term began."""
+        """Restart the timeout of a session that entry `index` attached; 0: an earlier epoch did."""
         known, look_ms = self._sessions.get(session), now_ms + timeout_ms
         if known is not None and known.look_ms <= look_ms:
             look_ms = known.look_ms
@@ -85,13 +84,13 @@ class SessionExpiry:
         return len(self._sessions)
 
     def ended(self, session: int) -> None:
-        """A session was closed or expired."""
+        """Forget a session."""
         self._sessions.pop(session, None)
 
     def reported(
         self, home: int, sent_ms: int, sessions: Iterable[int], now_ms: int, index: int = 0
     ) -> None:
-        """A report of `home`, sent at its `sent_ms` when it had applied `index`, shows these."""
+        """Take a report that `home` sent at its time `sent_ms`, with `index` applied."""
         known = self._homes.get(home)
         if known is not None and sent_ms - known.sent_ms > self._lease_ms:
             self._home_was_away(home, sent_ms, sent_ms - known.sent_ms)
@@ -106,23 +105,22 @@ class SessionExpiry:
     def caught_up(
         self, home: int, sent_ms: int, sessions: Iterable[int], now_ms: int, index: int
     ) -> None:
-        """What this report had applied is applied here, too: who attached by that has its home."""
+        """Give a home to the sessions that the leader did not know when this report arrived."""
         for session in sessions:
             watched = self._sessions.get(session)
             if watched is not None and not watched.home and index >= watched.attached_index:
                 watched.home, watched.touched_ms, watched.heard_ms = home, sent_ms, now_ms
 
     def _home_was_away(self, home: int, back_ms: int, away_ms: int) -> None:
-        """A home did not run for a while, and is back, by its own clock (rule 5)."""
+        """Apply rule 5; `back_ms` is of the home's clock."""
         for watched in self._sessions.values():
             if watched.home == home and watched.touched_ms >= 0:
                 watched.touched_ms = min(watched.touched_ms + 2 * away_ms, back_ms)
 
     def restarted(self, home: int) -> None:
-        """A link is new, so a clock may be, too: only silence counts until it reports.
+        """Forget a home's clock, because its link is new: only rule 2 applies until it reports.
 
-        Up to its last report it may have heard its sessions, and answered them, without a word of
-        that to us.
+        The home may have answered its sessions up to its last report, so they count as heard then.
         """
         known = self._homes.get(home)
         if known is not None:
@@ -134,14 +132,14 @@ class SessionExpiry:
                     watched.heard_ms = max(watched.heard_ms, known.received_ms)
 
     def was_away(self, now_ms: int, away_ms: int) -> None:
-        """This leader is back after a time in which it could hear, or do, nothing (rule 4)."""
+        """Apply rule 4: the leader is back from a pause, or has a quorum again."""
         for home in self._homes.values():
             home.received_ms = min(home.received_ms + 2 * away_ms, now_ms)
         for watched in self._sessions.values():
             watched.heard_ms = min(watched.heard_ms + 2 * away_ms, now_ms)
 
     def overdue(self, now_ms: int) -> Iterator[int]:
-        """The sessions to expire now, each given once a timeout at most."""
+        """Return the sessions to expire now; each at most once per timeout."""
         while self._due and self._due[0][0] <= now_ms:
             look_ms, session = heapq.heappop(self._due)
             watched = self._sessions.get(session)
@@ -150,15 +148,15 @@ class SessionExpiry:
             deadline_ms = self._deadline(watched, now_ms)
             is_overdue = deadline_ms <= now_ms
             if is_overdue:
-                # It may be refused at apply (a newer attachment), so it stays watched.
+                # A newer attachment may make the expiry fail, so the session stays watched.
                 deadline_ms = now_ms + watched.timeout_ms
             watched.look_ms = max(deadline_ms, now_ms + 1)
             heapq.heappush(self._due, (watched.look_ms, session))
-            if is_overdue:  # last: the caller may leave the rest for later
+            if is_overdue:  # last, because the caller may stop iterating here
                 yield session
 
     def _deadline(self, watched: _Watched, now_ms: int) -> int:
-        """The earliest time, by this leader's clock, at which the session may be overdue."""
+        """Return the leader's earliest time at which a session can be overdue."""
         timeout_ms = watched.timeout_ms
         if watched.home == 0:
             attached = watched.attached_index
@@ -182,27 +180,26 @@ class SessionExpiry:
 NOTES_MAX: Final = 4096
 """Enough for years at the precision below."""
 PRECISION: Final = 256
-"""An age is known to this part of itself."""
+"""An age is known to 1/256 of itself."""
 
 
 class WriteAges:
-    """One replica's memory of when it applied what, by a clock that nobody sets.
+    """Remembers when a replica applied which zxid, by its monotonic clock.
 
-    The times in a Stat are the time of day of who led then. That clock may be wrong, and set right.
-    What has a lifetime, as TTL nodes, must not go all at once when it jumps ahead, nor stay for a
-    day when it was written while the clock was a day ahead. So each replica remembers when it saw
-    which zxid, by its own clock since boot. Only of what is older than this memory the time of day
-    tells the age, as it was when the memory began.
+    The times in a Stat are the leader's time of day, which can be wrong and then be corrected. TTL
+    nodes must not all expire when that clock jumps ahead, nor stay for a day because it was a day
+    ahead. Only writes that are older than this memory are judged by the time of day, as it was when
+    the memory began.
     """
 
     def __init__(self, zxid: int, wall_ms: int, now_ms: int) -> None:
-        """Others, or an earlier process, have made the state up to this zxid."""
+        """The memory begins after `zxid`."""
         self._zxids, self._seen_ms = [zxid], [now_ms]
         self._began_wall_ms = wall_ms
         self._ahead_ms = wall_ms - now_ms
 
     def note(self, zxid: int, time_ms: int, now_ms: int) -> None:
-        """So much is applied by now, and bears times of day up to this one."""
+        """Note that `zxid` is applied, and that writes bear times of day up to `time_ms`."""
         self._ahead_ms = max(self._ahead_ms, time_ms - now_ms)
         if zxid > self._zxids[-1]:
             self._zxids.append(zxid)
@@ -211,7 +208,7 @@ class WriteAges:
                 self._forget_some(now_ms)
 
     def _forget_some(self, now_ms: int) -> None:
-        """The older things are, the fewer notes tell their age as precisely."""
+        """Thin out the notes: older ones can be further apart for the same relative precision."""
         seen_ms, kept = self._seen_ms, [0]
         for place in range(1, len(seen_ms) - 1):
             gap_ms = seen_ms[place + 1] - seen_ms[kept[-1]]
@@ -222,14 +219,12 @@ class WriteAges:
         self._seen_ms = [seen_ms[place] for place in kept]
 
     def latest_ms(self, now_ms: int) -> int:
-        """The latest time of day that anything written by now may bear."""
+        """Return the latest time of day that any write so far can bear."""
         return now_ms + self._ahead_ms
 
     def age_ms(self, zxid: int, time_ms: int, now_ms: int) -> int:
-        """For how long something has been there, at least, that was written as `zxid`.
-
-        `time_ms` is the time of day that it bears.
-        """
+        """Return a lower bound of the age of write `zxid`, which bears the time of day
+        `time_ms`."""
         place = bisect_left(self._zxids, zxid)
         if place == 0:
             return now_ms - self._seen_ms[0] + max(0, self._began_wall_ms - time_ms)

@@ -1,13 +1,13 @@
-"""Events on their way to the clients that watch: a change may have thousands of them.
+"""Delivers watch events; one change may have thousands of watchers.
 
-Rules
+Rules:
 
-1. A few watchers get an event at once. For a larger group it is added to one feed, so applying a
-   write costs the same however many hear of it.
+1. A few watchers get an event at once. For a larger group the event goes into one feed, so applying
+   a write costs the same however many clients watch.
 2. A connection catches up with its feeds before anything else is written to it. So its client gets
    the same bytes, in the same order, as if each event had been written at once.
-3. The other connections catch up in passes, a slice in each round, and are sent to then.
-4. When too much has gathered for the next pass, the replica applies no entry until that begins.
+3. The other connections catch up in passes, one slice in each round.
+4. When too many events wait for the next pass, the replica applies no entry until that pass begins.
 """
 
 from typing import Final
@@ -17,13 +17,13 @@ from coord.state.watches import WatcherGroup
 from coord.wire.frames import encode_notification
 
 SLICE_EVENTS: Final = 10_000
-"""Written in one round: some milliseconds."""
+"""Events written in one round: a few milliseconds."""
 SOCKET_EVENTS: Final = 50
-"""To send to a connection takes as long as to write so many."""
+"""Sending to a connection takes as long as writing this many events."""
 GATHERED_BYTES_MAX: Final = 64 << 20
-"""Of events, each once for every watcher: about a million. See rule 4."""
+"""The limit of rule 4, counting an event once for each watcher: about a million events."""
 WATCHERS_MIN: Final = 32
-"""A smaller group counts for so many there: no client gets more than 2 MiB in a pass."""
+"""A smaller group counts as this many there, so no client gets more than 2 MiB in a pass."""
 
 
 class FanOut:
@@ -40,13 +40,13 @@ class FanOut:
         self._feeds: dict[WatcherGroup, EventFeed] = {}
         self._gathered_bytes = 0
         self._this_pass: list[Outbox] = []
-        """The last one is next."""
+        """In reverse order."""
         self._next_pass: dict[Outbox, None] = {}
 
     def tell(
         self, groups: list[WatcherGroup], event: int, path: bytes, zxid: int, acl: bytes
     ) -> None:
-        """Tell each watcher in these groups of a change, once, if the ACL lets it read."""
+        """Notify each watcher in these groups once, if the ACL lets it read."""
         self._numbered += 1
         told = WatchEvent(self._numbered, encode_notification(event, path, zxid), acl)
         for group in groups:

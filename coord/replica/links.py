@@ -1,22 +1,25 @@
-"""Links to the other replicas: who may speak, and the handshake that finds out.
+"""The links to the other replicas, and the handshake that decides which peers are accepted.
 
-Of two replicas the one with the higher id dials, unless it does not find the other. Both begin
-with a Hello. A speaker is refused, with one sentence for both logs, when it speaks another version,
-does not know the rules in force, means somebody else, is no member, has the id of one that is
-connected, belongs to another ensemble, or comes with an older copy of its own disk
-(`RollbackGuard`). A replica whose log is still empty has no ensemble yet and is welcome everywhere;
-whether its vote counts is decided by its disk id, by consensus. So is a stranger of the same
-ensemble whose log goes further: it has joined while this replica was away.
+Of two replicas, the one with the higher id dials, unless it cannot find the other. Both begin with
+a Hello. A replica refuses a peer, with one sentence for both logs, if the peer:
 
-A restore or a rescue founds another ensemble, and some hosts may still have the folder of the one
-before. What either has acknowledged must not be lost, in whatever order they start:
+- speaks another version, or does not know the format level in force;
+- wants another replica, is no member, or has the id of a connected replica;
+- belongs to another ensemble, or has an older copy of its own disk (`RollbackGuard`).
 
-1. A replica ends where another one's ensemble serves that was restored or rescued after its own was
-   founded. One that serves, too, and not since just now, does not: its clients rely on it, and the
-   other one, which ends when all members refuse it, may be the trial of a backup.
-2. One that was restored or rescued looks for the others before it serves for the first time, and
-   ends where one of them belongs to another ensemble: that may have served since.
-3. So does a single voter with an empty folder; but it waits for the leader of that ensemble.
+A replica with an empty log has no ensemble yet and is accepted everywhere; consensus decides by its
+disk id whether its vote counts. An unknown replica of the same ensemble is accepted if its log goes
+further: it has joined while this replica was away.
+
+A restore or a rescue founds a new ensemble, while some hosts may still have folders of the old one.
+Neither ensemble may lose acknowledged writes, in whatever order the replicas start:
+
+1. A replica exits when it meets a serving ensemble that was restored or rescued after its own was
+   founded. It stays if it has been serving for a while itself: its clients rely on it, and the
+   newer ensemble may be only the trial of a backup. That one exits when all members refuse it.
+2. A restored or rescued replica looks for its peers before it first serves. It exits if one of them
+   belongs to another ensemble, which may have served since the backup.
+3. A single voter with an empty folder looks for them too, but waits for that ensemble's leader.
 """
 
 from collections import deque
@@ -44,47 +47,46 @@ from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, e
 from coord.state.genesis import FORMAT_LEVEL
 
 REASON_MAX: Final = 500
-"""Characters of what another replica gives as its reason that are told."""
+"""Characters of a peer's refusal that are logged."""
 OUTBOX_BYTES_MAX: Final = 128 << 20
-"""Unsent bytes of a link over which it is cut: consensus bounds what it has in flight to one peer,
-so only a dead link gets here; after the cut the peer catches up from the log."""
+"""A link with more unsent is cut, and its peer later catches up from the log. Consensus bounds what
+it has in flight, so only a dead link gets here."""
 
 BUSY_BYTES: Final = 256 << 10
-"""With so much unsent, what a client has written waits: signs of life would come too late behind
-it, and a follower that is not heard loses its clients' sessions."""
+"""With more unsent, clients' writes wait. Heartbeat replies and reports would be late behind them,
+and a follower that is not heard loses its clients' sessions."""
 
 RIVAL_MS: Final = 2000
-"""So long a silence towards the leader, whom all answer, gives a replica's place to another process
-with its id: its own may hang for good."""
+"""After this long a silence, the leader lets another process with the same id replace a peer: the
+first process may hang for good."""
 
 REFUSAL_MS: Final = 30_000
-"""So long a refusal counts: each is dialled again and again, every few seconds at the least."""
+"""A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
 
 ONE_ID: Final = "two run with one id. Stop the wrong one, or mend its id"
 
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
-"""With so much unsent, nothing is offered: more than is ever undecided waits there, and so others
-decide without the peer. From the leader it gets what it can take."""
+"""With more unsent, a peer gets no Offer. That is more than is ever undecided, so the other voters
+decide without the peer, and it gets the entries from the leader."""
 
 
 class LinkTransport(Protocol):
     """The driver's half of a link."""
 
     address: str
-    """For people."""
 
     @property
     def unsent_bytes(self) -> int:
-        """What the socket did not take yet."""
+        """The bytes that the socket has not taken yet."""
 
     def vouches_for(self, peer: int, /) -> bool:
-        """Whether what the other side has shown, if it had to show something, is that replica's."""
+        """Whether the peer's certificate, if one is required, is that of this replica id."""
 
     def send(self, frame: bytes) -> None:
         """Queue one frame."""
 
     def close(self) -> None:
-        """Close after what is queued is sent, as far as that goes at once."""
+        """Send as much of the queue as the socket takes at once, then close."""
 
 
 class Link:
@@ -93,37 +95,35 @@ class Link:
     def __init__(self, transport: LinkTransport, peer: int) -> None:
         self.transport = transport
         self.peer = peer
-        """Replica id of the other side; 0: it has not said yet."""
+        """The peer's replica id; 0 until its Hello."""
         self.dialed = peer != 0
         self.ready = False
         self.disk_id = 0
         self.belongs = False
-        """The other side has the data of an ensemble."""
+        """Whether the peer has the data of an ensemble."""
         self.heard_ms = 0
-        """When the newest message came."""
         self.level = 1
-        """The newest rules for the log that the other side knows."""
+        """The newest format level that the peer knows."""
         # For `silence`:
         self.unanswered_bytes = 0
-        """Sent since the newest message came."""
+        """Sent since the last message arrived."""
         self.is_arriving = False
-        """The driver has received a part of a frame."""
+        """The driver has received part of a frame."""
         self.ponged_ms = 0
-        """When the other side was last told so."""
         self.quiet_since_ms = 0
-        """Since when a message is expected; after the other side was asked for one, since then."""
+        """Since when a message is expected; after a ping, since the ping."""
         self.is_asked = False
         self.is_silent = False
-        """It was asked, and has not answered in time."""
+        """The peer has not answered a ping in time."""
 
     def hear(self, now_ms: int) -> None:
-        """A message has come."""
+        """Note that a message has arrived."""
         self.heard_ms = self.quiet_since_ms = now_ms
         self.unanswered_bytes = 0
         self.is_asked = self.is_silent = False
 
     def excuse(self, now_ms: int) -> None:
-        """Silence until now says nothing against this link."""
+        """Restart the silence timer."""
         self.quiet_since_ms = now_ms
         self.is_asked = self.is_silent = False
 
@@ -133,7 +133,7 @@ class ForeignEnsembleError(Exception):
 
 
 class RemovedError(Exception):
-    """A replica belongs to the ensemble no more, by its own log or by the word of all members."""
+    """This replica is no longer a member, by its own log or according to all members."""
 
     def __init__(self, replica: int) -> None:
         super().__init__(
@@ -143,23 +143,23 @@ class RemovedError(Exception):
 
 
 class OutdatedFolderError(Exception):
-    """Another member has heard of more than this data folder holds: it is an older copy."""
+    """This data folder is an older copy: another member has seen it hold more."""
 
 
 class LinkedNode(Protocol):
-    """What links ask of this replica's `Node`."""
+    """What links need to know of this replica's `Node`."""
 
     @property
     def disk(self) -> Disk:
-        """What this replica counts as."""
+        """This replica's id and disk id."""
 
     @property
     def leader(self) -> int | None:
-        """Whom this replica follows, or itself while it leads."""
+        """The leader, which may be this replica."""
 
     @property
     def ensemble(self) -> int:
-        """The number of its ensemble; 0: it may belong to any."""
+        """The number of its ensemble; 0: it has none yet."""
 
     @property
     def others(self) -> tuple[int, ...]:
@@ -170,23 +170,21 @@ class LinkedNode(Protocol):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the members are agreed on.
+        """Whether no change of the membership is in progress.
 
-        While a change of them is under way, nobody is told that he was removed: it may come to
-        nothing.
+        During a change, no replica is told that it was removed: the change may still fail.
         """
 
     @property
     def has_joined(self) -> bool:
-        """Whether this replica has read that it is a member.
+        """Whether this replica's log lists it as a member.
 
-        Until then the others may not know it yet, whatever they say: a leader can have its change
-        without them.
+        Until then a refusal proves nothing: a leader can add a member before the others know.
         """
 
     @property
     def is_untried(self) -> bool:
-        """Whether it is still to begin an ensemble alone: restored, rescued or empty."""
+        """Whether it is about to found an ensemble alone: it is restored, rescued or empty."""
 
     @property
     def serves(self) -> bool:
@@ -194,52 +192,49 @@ class LinkedNode(Protocol):
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether it does, and not since just now."""
+        """Whether its ensemble has been serving for a while."""
 
     def progress(self) -> DiskProgress:
-        """Return how far its disk has come."""
+        """Return the epochs and the last index on its disk."""
 
 
 class Links:
     """The links of one replica: at most one ready link to each other member."""
 
     def __init__(self, node: LinkedNode, warn: Callable[[str], None]) -> None:
-        """`warn` takes a line each time; a fault that goes on has the same line each time."""
+        """`warn` gets the same line again and again while a fault lasts."""
         self._node = node
         self._own_id, self._birth = node.disk
         self._warn = warn
         self.rollback_guard = RollbackGuard()
         self._refused_by: set[int] = set()
         self.refusals: dict[int, str] = {}
-        """Why others have no link to this replica, in their words."""
+        """By peer: the reason why it refuses this replica."""
         self._refused_ms: dict[int, int] = {}
-        """When each said so last."""
         self.rivals: dict[int, int] = {}
-        """The disk that came last with the id of a replica that was connected, by that id."""
+        """By id: the last disk that claimed the id of a connected replica."""
         self.ready: dict[int, Link] = {}
         self.level = 0
-        """Which rules are in force in the ensemble (`genesis`); 0: it is not known yet."""
+        """The format level in force; 0: not known yet."""
         self.on_silence: Callable[[Link], None] = _keep
-        """The driver's: it is told when a link has become silent."""
+        """Set by the driver."""
         self.mute: set[int] = set()
-        """Replicas at whose address the driver gets a connection, and no answer."""
+        """Replicas whose address accepts connections, but does not answer."""
 
     def dialed(self, transport: LinkTransport, peer: int) -> Link:
-        """This side has opened a link to `peer`."""
+        """Begin the handshake on a link that this replica has opened."""
         link = Link(transport, peer)
         self._greet(link)
         return link
 
     def accepted(self, transport: LinkTransport) -> Link:
-        """Somebody has opened a link to this side."""
+        """Return a link that another side has opened; it must speak first."""
         return Link(transport, 0)
 
     def greeted(self, link: Link, message: object) -> bool:
-        """Judge the first message of a link.
+        """Judge the first message of a link; return whether the link is ready now.
 
-        Returns the link when it has become ready (replacing an older one to the same peer, which
-        the caller finds in `ready` before), else None. Raises ForeignEnsembleError,
-        OutdatedFolderError and RemovedError when that is what others say of this replica.
+        Raises ForeignEnsembleError, OutdatedFolderError or RemovedError if this replica must exit.
         """
         if isinstance(message, LinkRefusal):
             self.refused(link, message)
@@ -273,12 +268,9 @@ class Links:
         return True
 
     def refused(self, link: Link, refusal: LinkRefusal) -> None:
-        """The other side does not accept this one; it may say so behind its own Hello.
-
-        Raises ForeignEnsembleError, OutdatedFolderError and RemovedError.
-        """
+        """Take a peer's refusal, which may follow its Hello; raises as `greeted` does."""
         link.transport.close()
-        if not link.peer:  # a stranger, who knows nothing of this replica
+        if not link.peer:  # an unknown caller proves nothing about this replica
             self._warn(f"refused by somebody at {_place(link)}")
             return
         reason = "".join(filter(str.isprintable, refusal.reason or ""))[:REASON_MAX]
@@ -287,7 +279,7 @@ class Links:
             self.refusals[link.peer] = reason
             self._refused_ms[link.peer] = link.heard_ms
         elif refusal.ground == RefusalGround.OUTDATED:
-            return  # it has accepted this disk on another link, which has overtaken this Hello
+            return  # a newer link has overtaken this Hello, and was accepted
         if refusal.ground == RefusalGround.OUTDATED:
             raise OutdatedFolderError(
                 f"the data folder is an older copy of this replica's: replica {link.peer} has"
@@ -311,7 +303,7 @@ class Links:
                 )
 
     def tick(self, now_ms: int, level: int) -> None:
-        """Forget the refusals of those that say nothing any more: they may be gone."""
+        """Take the format level in force, and forget old refusals: their senders may be gone."""
         self.level = level
         for peer, refused_ms in list(self._refused_ms.items()):
             if now_ms - refused_ms > REFUSAL_MS:
@@ -319,7 +311,7 @@ class Links:
                 del self._refused_ms[peer]
 
     def _meet_foreign(self, peer: int, *, is_replaced: bool) -> None:
-        """Raise ForeignEnsembleError where no two ensembles may serve side by side (1, 2)."""
+        """Raise ForeignEnsembleError if this replica must yield to another ensemble (1, 2)."""
         if is_replaced and not self._node.is_relied_on:
             raise ForeignEnsembleError(
                 f"replica {peer} serves an ensemble that was founded later than that of this data"
@@ -334,7 +326,7 @@ class Links:
             )
 
     def lost(self, link: Link) -> bool:
-        """The link's socket is gone; whether it was the ready one of its peer."""
+        """Forget a closed link; return whether it was its peer's ready link."""
         if self.ready.get(link.peer) is link:
             del self.ready[link.peer]
             return True
@@ -353,7 +345,7 @@ class Links:
         link.transport.send(frame)
 
     def is_busy(self, peer: int, unsent_bytes: int = BUSY_BYTES) -> bool:
-        """Whether so much waits for the network that what can wait is better sent later."""
+        """Whether the link to a peer has a backlog of more than `unsent_bytes`."""
         link = self.ready.get(peer)
         return link is not None and link.transport.unsent_bytes > unsent_bytes
 
@@ -377,7 +369,7 @@ class Links:
         link.transport.close()
 
     def _objection(self, link: Link, hello: Hello) -> LinkRefusal | None:
-        """Why the speaker of a Hello is not to be talked to; None when nothing is against it."""
+        """Return the refusal of a Hello; None if the Hello is accepted."""
         who = f"replica {hello.sender} at {_place(link)}"
         mistake = self._mistake(link, hello)
         node, ours, theirs = self._node, self._node.ensemble, hello.ensemble
@@ -403,16 +395,16 @@ class Links:
         return None
 
     def _may_have_joined(self, hello: Hello) -> bool:
-        """Whether one of this ensemble has more of the log, so that it may say who is a member.
+        """Whether a peer of this ensemble has a longer log, and so may be a member unknown here.
 
-        A replica whose log is empty joins, and does not know all members.
+        A joining replica, whose log is empty, does not know all members either.
         """
         here, there = self._node.progress(), hello.progress
         has_more = (there.current_epoch, there.last_index) > (here.current_epoch, here.last_index)
         return has_more and hello.ensemble != 0 and self._node.ensemble in (0, hello.ensemble)
 
     def _mistake(self, link: Link, hello: Hello) -> str:
-        """What the speaker of a Hello has wrong; "" when it is a member and means this one."""
+        """Return what is wrong with a Hello's version, ids or certificate; "" if nothing is."""
         if hello.version != VERSION:
             return f"speaks version {hello.version} of the peer language, not {VERSION}"
         if max(1, hello.level) < self.level:
@@ -434,10 +426,11 @@ class Links:
         return ""
 
     def _rival(self, link: Link, hello: Hello) -> Link | None:
-        """Who is connected with the speaker's id, lives, and has another disk; None: nobody.
+        """Return the live link of another disk with the same id, unless the new one replaces it.
 
-        Each would take the other's place again and again, and a leader among them would lead no
-        more. Where one disk votes, that one gets in; before the founding, when each may, the first.
+        Two such processes would displace each other for ever, and a leader among them would lose
+        its lead. The disk that votes wins; before the founding, when both may vote, the first one
+        does.
         """
         peer, present, node = hello.sender, self.ready.get(hello.sender), self._node
         if present is None or hello.disk_id == present.disk_id:
@@ -451,17 +444,17 @@ class Links:
 
 
 def _keep(_link: Link) -> None:
-    """A driver without sockets has no links that lead nowhere."""
+    """Ignore a silent link: a driver without sockets has no dead ones."""
 
 
 def _place(link: Link) -> str:
-    """Where the other side is, for people; who dials comes from another port each time."""
+    """Return the peer's address for the log, without the changing port of an incoming link."""
     address = link.transport.address
     return address if link.dialed else address.rpartition(":")[0] or address
 
 
 def _lack(shown: DiskProgress, known: DiskProgress) -> str:
-    """In what a folder falls short, for people."""
+    """Say what a data folder lacks."""
     if shown.promised < known.promised:
         return f"it has promised epoch {shown.promised:x}, and had promised {known.promised:x}"
     if shown.current_epoch < known.current_epoch:
@@ -473,18 +466,18 @@ _NOTHING_SAID: Final = attrs.astuple(NO_PROGRESS)
 
 
 class RollbackGuard:
-    """How far the other replicas' disks have come, by their own words, while this process lives.
+    """Detects a peer that returns with an older copy of its disk.
 
-    What a replica says of its disk is durable there before it is said. So one that shows less than
-    it has said has come back with an older copy of its disk; a lost disk has another disk id.
-    Nobody else can tell: a copy from before the last words that anybody alive has heard passes. Nor
-    does a vote in a window say how far a disk has come: a copy from just before one passes, too.
+    A replica flushes its disk before it reports its progress. So a peer whose Hello shows less than
+    it has reported has an older copy; a new disk would have another disk id. The guard knows only
+    what this process has heard, and votes in a window report no progress. A copy that is newer than
+    that passes.
 
-    A Hello may be overtaken by what its speaker says later over another link. So it is proof only
-    when it falls short of what had been said when one fell short before.
+    Later messages on another link can overtake a Hello. So a Hello is proof only if it also falls
+    short of what had been heard at an earlier short Hello.
 
-    What a lost disk has said is kept beside that of the one in its place: a copy of it may come
-    back. It takes an operator to give a member another disk, so there are few.
+    The guard keeps the progress of replaced disks, because a copy of one may return. They are few:
+    it takes an operator to replace a disk.
     """
 
     __slots__ = ("_doubted", "_heard")
@@ -496,17 +489,17 @@ class RollbackGuard:
         """What had been heard when a Hello last fell short of it."""
 
     def doubt(self, peer: int, disk_id: int, shown: DiskProgress) -> bool:
-        """Note that a Hello falls short; return whether later words may have overtaken it."""
+        """Note a Hello that falls short; return whether later messages may have overtaken it."""
         before = self._doubted.get((peer, disk_id), _NOTHING_SAID)
         self._doubted[peer, disk_id] = self._heard[peer, disk_id]
         return not DiskProgress(*before).is_beyond(shown)
 
     def known(self, peer: int, disk_id: int) -> DiskProgress:
-        """Return how far the disk of this disk id is known to have come."""
+        """Return the greatest progress that this disk has reported."""
         return DiskProgress(*self._heard.get((peer, disk_id), _NOTHING_SAID))
 
     def hear(self, peer: int, message: object) -> None:
-        """Take note of what a consensus message says of its sender's disk."""
+        """Note the progress that a consensus message reports."""
         match message:
             case Ack() | HeartbeatReply() if message.stored >= 0:
                 said = message.epoch, message.epoch, message.stored
@@ -527,7 +520,7 @@ class RollbackGuard:
 
 
 class DurableSends:
-    """What consensus says to others: at once, or when what it rests on is durable here."""
+    """Sends the node's messages: at once, or when the persist that they depend on is flushed."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
@@ -535,7 +528,7 @@ class DurableSends:
         self._stored = 0
 
     def stored(self, number: int) -> None:
-        """The persists up to this number are durable: send what rests on them."""
+        """Send the messages that waited for the persists up to this number."""
         self._stored = number
         held = self._held
         while held and held[0][0] <= number:
@@ -543,7 +536,7 @@ class DurableSends:
             self._links.send(peer, frame)
 
     def send(self, effects: Effects) -> None:
-        """Send what may go; one message to several peers is encoded once."""
+        """Send or hold the messages; one message for several peers is encoded once."""
         last_message: object = None
         frame = b""
         for peer, message in effects.send:

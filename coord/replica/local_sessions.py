@@ -1,20 +1,20 @@
-"""Sessions of one replica alone: they cost no write, until their client wants to own a znode.
+"""Sessions that only one replica knows. They cost no write until their client wants to own a znode.
 
-Rules
+Rules:
 
-1. Such a session lives in this process and nowhere else. Its client may come back to this replica
-   within the timeout; for all others, and after a restart, it has expired. What it could not say
-   while this replica stood still, or had no lease, is no silence: that begins anew then.
-2. It writes as every other client does, but owns nothing: whatever creates an ephemeral znode under
-   it is refused when it is applied.
-3. So before the first such write an operation goes out that makes it a session of the ensemble,
-   with the same id. From then on the leader watches over it, and it may go to any replica.
-4. Who comes back waits until all is applied that was written here before: it must see its own
-   writes.
-5. Who has gone elsewhere was told there that the session has expired, so what it wrote here must
-   not be done later. Where it asks for the session, that is barred for its timeout: nothing is
-   applied that comes under it. By then this replica knows that its client is gone, and lets what it
-   has to send again be refused.
+1. A local session lives only in this process. Its client can resume it here within the timeout; at
+   other replicas, and after a restart, it has expired. The timeout starts again after this replica
+   was paused or had no lease.
+2. Its client writes like any other, but owns nothing: the state machine refuses to create an
+   ephemeral znode for it.
+3. So before the first such write, the replica proposes an UPGRADE to a session of the ensemble with
+   the same id. From then on the leader watches the session, and it can move to any replica.
+4. A client that resumes waits until all earlier writes of this replica are applied: it must see its
+   own writes.
+5. A client that moves to another replica is told there that its session has expired, so its pending
+   writes must not take effect later. That replica bars the session for its timeout, and no write
+   under it is applied. By then this replica knows that the client has left, and marks the writes
+   that it sends again so that they are refused.
 
 Source: org/apache/zookeeper/server/quorum: UpgradeableSessionTracker, QuorumZooKeeperServer
 (checkUpgradeSession).
@@ -37,23 +37,21 @@ OFF: Final = "off"
 UPGRADE: Final = "upgrade"
 KEEP: Final = "keep"
 MODES: Final = (OFF, UPGRADE, KEEP)
-"""Whether new sessions are such; whether they become others, or may never own anything."""
+"""New sessions are not local; are local until they own a znode; are local and may own nothing."""
 
 LOOK_EVERY_MS: Final = 1000
-"""Between two looks for those that are over."""
 AWAY_MS: Final = 2 * LOOK_EVERY_MS
-"""With more between them, clients could not be heard, or not be answered (rule 1)."""
+"""A longer gap between two checks means that the replica was paused or had no lease (rule 1)."""
 
 
 @define
 class _Known:
     connection: Connection | None
-    """The newest; None once it is closed: a client may leave many sessions behind."""
+    """None once it is closed, to free its memory: a client may leave many sessions behind."""
     timeout_ms: int
     heard_ms: int = 0
-    """The last sign of life beside what the connection has heard."""
     awaited: int = 0
-    """Its client has come back, and waits until the writes before this number are applied."""
+    """The client is resuming, and waits until the writes before this number are applied."""
 
     def cut(self) -> None:
         if self.connection is not None:
@@ -61,7 +59,7 @@ class _Known:
 
 
 class LocalSessions:
-    """Those of one replica."""
+    """The local sessions of one replica."""
 
     def __init__(self, origin: Origin, mode: str) -> None:
         self.mode = mode
@@ -77,7 +75,7 @@ class LocalSessions:
         return session_id in self._known
 
     def is_for(self, request: ConnectRequest, state: StateMachine) -> bool:
-        """Whether a client that greets gets, or has, such a session."""
+        """Whether a client gets a new local session, or resumes one with the right password."""
         session_id, settings = request.session_id, state.settings
         if session_id == 0:
             return self.mode != OFF and settings.format_level >= SEVENTH_RULES
@@ -88,7 +86,7 @@ class LocalSessions:
     def admit(
         self, connection: Connection, session_id: int, state: StateMachine
     ) -> Attached | None:
-        """Begin a session, or let its client come back; None: it has to wait (rule 4)."""
+        """Begin or resume a session; None: the client has to wait (rule 4)."""
         if session_id == 0:
             session_id = self._new_id(state)
         else:
@@ -113,7 +111,7 @@ class LocalSessions:
                 return session_id
 
     def upgrade(self, connection: Connection) -> None:
-        """Make it a session of the ensemble, if it may become one (rule 3)."""
+        """Make a local session one of the ensemble, if the mode allows it (rule 3)."""
         if self.mode == KEEP:
             return
         self.end(connection.session_id)
@@ -122,18 +120,18 @@ class LocalSessions:
         connection.upgrade()
 
     def closed(self, connection: Connection) -> None:
-        """A connection is gone; its session lives on until its timeout."""
+        """Forget a closed connection; its session lives until its timeout."""
         known = self._known.get(connection.session_id)
         if known is not None and known.connection is connection:
             known.connection = None
             known.heard_ms = max(known.heard_ms, connection.heard_ms)
 
     def end(self, session_id: int) -> None:
-        """Know it no longer: it is closed, or over, or one of the ensemble."""
+        """Forget a session that was closed or upgraded."""
         self._known.pop(session_id, None)
 
     def tick(self, now_ms: int) -> None:
-        """There is a lease: forget those whose clients were silent for the whole timeout."""
+        """End the sessions that were silent for their timeout; call it only with a lease."""
         since_ms = now_ms - self._looked_ms
         if since_ms < LOOK_EVERY_MS:
             return
@@ -153,7 +151,7 @@ class LocalSessions:
 
 
 def is_withdrawn(request: InFlightRequest) -> bool:
-    """Whether a write is not to be sent again whose client is gone (rule 5)."""
+    """Whether a write must be refused if its client has left (rule 5)."""
     connection = request.connection
     began_here = connection.session_id in LOCAL_IDS and connection.attachment <= 1
     return began_here and request.opcode != OpCode.CLOSE_SESSION

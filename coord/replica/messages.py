@@ -1,7 +1,6 @@
-"""What replicas say to each other besides consensus: one record a message, tags from 128 on.
+"""The messages between replicas other than those of consensus.
 
-A frame between replicas is a tag byte and a body; tags below 128 are consensus messages, which
-this module passes through unread.
+A frame is a tag byte and a body. Tags below 128 belong to `consensus.messages`.
 """
 
 from enum import IntEnum
@@ -13,61 +12,56 @@ from coord.consensus.log import DiskProgress
 from coord.frozen import record
 
 VERSION: Final = 4
-"""Version of this language; replicas of another one are refused at the handshake."""
+"""The version of the peer protocol; the handshake refuses any other."""
 
 
 class PeerMessageError(ValueError):
-    """Bytes from a peer that are no message; the link is closed."""
+    """A peer has sent an invalid message; the link is closed."""
 
 
 @record
 class Hello:
-    """First message of both ends of a link: who speaks."""
+    """The first message of both ends of a link."""
 
     TAG = 128
     version: jute.Int
-    """Language spoken: VERSION."""
     ensemble: jute.Long
-    """Id of the ensemble as the speaker's log has it; 0: its log is empty."""
+    """The ensemble's number in the sender's log; 0: that log is empty."""
     sender: jute.Int
-    """Replica id of the speaker."""
     receiver: jute.Int
-    """Replica id that the speaker believes to talk to."""
+    """The replica id that the sender expects at the other end."""
     disk_id: jute.Long
-    """Birth number of the speaker's data folder."""
     progress: DiskProgress
-    """How far that folder has come."""
     level: jute.Int = 0
-    """The newest rules for the log that the speaker knows (`FORMAT_LEVEL`); 0: it is of the first
-    release, which did not say."""
+    """The newest format level that the sender knows; 0 from the first release."""
     serves: jute.Bool = False
-    """The speaker's ensemble serves."""
+    """Whether the sender's ensemble serves."""
 
 
 class RefusalGround(IntEnum):
-    """Why a Hello is not accepted, as far as it matters to the refused one."""
+    """Why a Hello is refused, as far as the refused replica acts on it."""
 
     OTHER = 0
-    """It is no member, or a misunderstanding."""
+    """It is no member, or has reached the wrong replica."""
     FOREIGN = 1
     """Its data folder belongs to another ensemble."""
     OUTDATED = 2
     """Its data folder is an older copy of its own."""
     REMOVED = 3
-    """It was a member of this ensemble, and is none any more."""
+    """It was removed from this ensemble."""
 
 
 @record
 class LinkRefusal:
-    """Answer to a Hello that is not accepted; the link is closed after it."""
+    """The answer to a Hello that is not accepted; the link is closed after it."""
 
     TAG = 129
     reason: jute.Text
-    """One sentence for the log of the refused one."""
+    """One sentence for the log of the refused replica."""
     ground: jute.Int
     """A RefusalGround."""
     is_replaced: jute.Bool = False
-    """The ensemble of its data folder was: the speaker's serves, and was founded later."""
+    """Whether the sender's ensemble serves, and was founded after that of the refused replica."""
 
 
 @record
@@ -76,16 +70,15 @@ class Forward:
 
     TAG = 130
     bundle: jute.Buffer
-    """An encoded bundle: origin, first number, operations."""
 
 
 @record
 class Report:
-    """Replica to leader, every heartbeat: I live, and these sessions were heard."""
+    """Replica to leader, with every heartbeat: the sessions that it has heard, and its state."""
 
     TAG = 131
     sent_ms: jute.Long
-    """Clock of the sender when it was sent; only the sender interprets it."""
+    """The sender's monotonic time; it is never compared with another clock."""
     sessions: jute.Vector[jute.Long]
     """Sessions heard since the last report that was echoed."""
     index: jute.Long
@@ -95,31 +88,30 @@ class Report:
     is_short: jute.Bool
     """The sender's disk is nearly full."""
     idle_ms: jute.TrailingLong = 0
-    """The sender is idle, and can go so long without a heartbeat; 0: it is not."""
+    """How long an idle sender can go without a heartbeat; 0: it is not idle."""
 
 
 @record
 class Echo:
-    """Leader to replica: it was still leading, by a quorum's word, after the report came."""
+    """Leader to replica: renews the lease, because a quorum has recently confirmed the leader."""
 
     TAG = 132
     sent_ms: jute.Long
     """`sent_ms` of the report, given back."""
     differs_at: jute.Long
-    """An entry after which the receiver's state is wrong; 0: as far as is known it is right."""
+    """An entry after which the receiver's state is wrong; 0: none is known."""
     is_short: jute.Bool
-    """No replication quorum has room on its disks: writes that take room are to be refused."""
+    """No replication quorum has room on its disks, so writes that take room must be refused."""
     time_ms: jute.TrailingLong = 0
-    """The leader's time of day: what is decided without it bears that, too."""
+    """The leader's time of day, for the entries that the receiver offers in a window."""
 
 
 @record
 class BarrierRequest:
-    """Replica to leader: where must I be to read all that was acknowledged before this."""
+    """Replica to leader: asks for the index of a read barrier."""
 
     TAG = 133
     token: jute.Long
-    """Number of the question, given back."""
 
 
 @record
@@ -128,20 +120,19 @@ class BarrierReply:
 
     TAG = 134
     token: jute.Long
-    """Number of the question."""
     index: jute.Long
-    """The entry to have applied."""
+    """The barrier is passed when this entry is applied."""
 
 
 @record
 class SnapshotOffer:
-    """Leader to a replica that is too far behind: a whole tree follows in chunks."""
+    """Leader to a replica that is too far behind: a snapshot follows in chunks."""
 
     TAG = 135
     transfer: jute.Long
     """Number of the transfer; chunks and answers carry it."""
     epoch: jute.Long
-    """Epoch of the leader that sends."""
+    """The sender's epoch."""
     index: jute.Long
     """The tree is the state after this entry."""
     index_epoch: jute.Long
@@ -151,22 +142,20 @@ class SnapshotOffer:
     configuration: jute.Buffer
     """The configuration in force at that entry, encoded."""
     first: jute.TrailingLong = 0
-    """The chunk that follows; not 0 when a transfer goes on that its receiver knows."""
+    """The number of the next chunk; not 0 when a transfer resumes."""
 
 
 @record
 class SnapshotChunk:
-    """Leader to replica: the next part of a tree."""
+    """Leader to replica: the next part of a snapshot."""
 
     TAG = 136
     transfer: jute.Long
-    """Number of the transfer."""
     number: jute.Long
     """Chunks count from 0."""
     last: jute.Bool
-    """Whether it is the final one."""
     content: jute.Buffer
-    """A chunk as storage made it, with its own checksum; None: the transfer is broken off."""
+    """A chunk from storage, with its own checksum; None: the sender has aborted the transfer."""
 
 
 @record
@@ -175,18 +164,17 @@ class SnapshotAnswer:
 
     TAG = 137
     transfer: jute.Long
-    """Number of the transfer."""
     number: jute.Long
-    """The chunk that was taken; -1: give up, the receiver cannot use the transfer."""
+    """The stored chunk; -1: the receiver refuses the transfer."""
 
 
 @record
 class TreeRequest:
-    """Replica to leader: my state cannot be trusted; offer me yours."""
+    """Replica to leader: asks for a snapshot, because its own state cannot be trusted."""
 
     TAG = 138
     least_index: jute.Long
-    """As of this entry or a later one: the log of the sender begins after it."""
+    """The snapshot must include this entry: the sender's log begins after it."""
 
 
 @record
@@ -195,11 +183,10 @@ class ChangeRequest:
 
     TAG = 139
     token: jute.Long
-    """Number of the request, given back."""
     opcode: jute.Int
     """RECONFIG, or coord's own ALTER."""
     request: jute.Bytes
-    """The encoded request; the client's right to it was checked."""
+    """The encoded request; the client's permission is already checked."""
 
 
 @record
@@ -208,29 +195,28 @@ class ChangeReply:
 
     TAG = 140
     token: jute.Long
-    """Number of the request."""
     index: jute.Long
     """The entry that carries the new configuration; 0 with an error."""
     error: jute.Int
-    """Code of a ZooKeeperError; 0: none. ConnectionLoss: nothing was done, the next leader will."""
+    """An error code or 0. ConnectionLoss means that nothing was done: ask the next leader."""
     body: jute.Bytes
     """The encoded reply to an ALTER."""
 
 
 @record
 class MemberAddresses:
-    """Replica to leader: here I am reached. Since format level 7."""
+    """Replica to leader: the sender's addresses. Since format level 7."""
 
     TAG = 141
     peer_address: jute.Name
     """host:port for other replicas."""
     client_address: jute.Name
-    """host:port for clients; "" when it was not told."""
+    """host:port for clients; "" if its file names none."""
 
 
 @record
 class Ping:
-    """To a replica that is missed: does this link lead to you? Since format level 8."""
+    """Asks a quiet peer whether the link still works. Since format level 8."""
 
     TAG = 142
 
@@ -261,10 +247,10 @@ _OWN: tuple[type, ...] = (
     Pong,
 )
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
-"""What is understood as far as it goes, so that both sides can say which versions they speak."""
+"""Read from any version, so that both sides can log which versions they speak."""
 _LACKING: Final = bytes(32)
-"""Those of older versions are shorter: what is missing at the end is read as 0. (Of version 3's
-refusals the last field was a Bool, which is no RefusalGround here: the reason says enough.)"""
+"""Older versions send shorter messages, whose missing fields are read as 0. (A refusal of version 3
+ends in a Bool, which yields no RefusalGround here; its reason says enough.)"""
 _BY_TAG: dict[int, type] = {cls.TAG: cls for cls in _OWN}  # type: ignore[attr-defined]
 
 

@@ -1,16 +1,15 @@
-"""What a client is sent, in its order: replies, events, and replies that are still being built.
+"""A client's output, in order: replies, watch events, and long replies that are still being built.
 
-A long reply is made slice by slice, while the loop serves others between two slices:
+A long reply is built in slices, and the loop serves other clients between two slices:
 
-1. It has its place among what its connection is sent when its first slice is made: what was put out
-   before goes before it, what is put out later is held behind it. Only pings, auth and the
-   catching-up of setWatches pass by.
-2. Requests that come behind it are parked as they came, within the connection's budget, until it is
-   whole and most of what was sent is taken: a client has one such reply at a time, but for those
-   that stood behind writes of its own already (`SLICED_MAX` of them).
-3. All of them have their turns one after the other: a list of ten thousand names does not wait for
-   one of a million, unless all together hold too much.
-4. A connection that is closed drops its slices at once, and what they hold.
+1. The reply takes its place in the output when its first slice is made. Later output is held behind
+   it. Only pings, auth and the events that setWatches makes up for overtake it.
+2. Later requests are parked until the reply is complete and the client has read most of it. So a
+   client has one long reply at a time, or up to `SLICED_MAX` if they were queued between its
+   writes.
+3. The long replies of all clients take turns. A list of ten thousand names does not wait for one of
+   a million, unless all together hold too much memory.
+4. Closing a connection drops its unfinished replies at once.
 """
 
 from collections import deque
@@ -25,16 +24,16 @@ from coord.wire.frames import encode_notification, encode_reply, encode_reply_he
 from coord.wire.records import Id
 
 OUTBOX_BYTES_MAX: Final = 32 << 20
-"""A client that lets this much pile up is cut off: no event is ever dropped, and replies alone
+"""A client that leaves this much unread is cut off, because no event may be dropped. Replies alone
 never come near it."""
 FINISH_MS: Final = 10_000
-"""A client that does not take its last reply by then is cut without it."""
+"""A closing connection is cut if its client has not read the last reply by then."""
 UNDER_WAY_MAX: Final = 32
-"""With so many in the making, further ones wait, unbegun: each may hold a view of the tree."""
+"""Long replies in progress; further ones wait, because each may hold a view of the tree."""
 GATHERED_BYTES_MAX: Final = 64 << 20
-"""When those in the making hold so much, the longest of them is finished first."""
+"""When those in progress hold this much, the longest is finished first."""
 SLICED_MAX: Final = 4
-"""A client with more of them unanswered is cut off."""
+"""A client with more unfinished long replies is cut off."""
 COMMAND_VISITS: Final = 4000
 """The answer to a four-letter word visits every connection. One round makes this many visits, and
 answers 20 words at most."""
@@ -46,25 +45,25 @@ class Transport(Protocol):
 
     @property
     def is_secure(self) -> bool:
-        """Whether the client has come over TLS."""
+        """Whether the client uses TLS."""
 
     def wake(self) -> None:
-        """There is something to send, to resume or to close: look at the connection soon."""
+        """Ask the driver to send, to resume reading or to close, soon."""
 
     def unread_bytes(self) -> int:
-        """Bytes of the client that have come and were not read."""
+        """Return the backlog of the socket."""
 
 
 class Nowhere:
-    """The transport of a connection that is over: it keeps nothing of the driver's alive."""
+    """The transport of a closed connection; it keeps no object of the driver alive."""
 
     is_secure = False
 
     def wake(self) -> None:
-        """Nobody is there to look."""
+        """Do nothing."""
 
     def unread_bytes(self) -> int:
-        """Nothing comes any more."""
+        """Return 0."""
         return 0
 
 
@@ -72,7 +71,7 @@ NOWHERE: Final = Nowhere()
 
 
 class SlicedReply:
-    """A reply that is being built, in the place that it will have among what is sent."""
+    """A long reply that is being built; it holds its place in the output."""
 
     __slots__ = ("gathered_bytes", "outbox", "parts", "slices")
 
@@ -81,70 +80,70 @@ class SlicedReply:
         self.slices = slices
         self.gathered_bytes = 0
         self.parts: list[bytes] | None = None
-        """What is to be sent; None while it is not whole."""
+        """The finished reply; None until then."""
 
 
 class WatchEvent:
-    """A change, as its watchers are told of it."""
+    """The notification of one change, and the ACL that says who may get it."""
 
     __slots__ = ("acl", "frame", "number")
 
     def __init__(self, number: int, frame: bytes, acl: bytes) -> None:
         self.number = number
-        """Later events have greater ones."""
+        """Later events have greater numbers."""
         self.frame = frame
         self.acl = acl
 
 
 class EventFeed:
-    """Events for many connections, which each takes later: see `fan_out`."""
+    """Events for many connections, which fetch them later: see `fan_out`."""
 
     __slots__ = ("caught_up", "events")
 
     def __init__(self) -> None:
         self.events: list[WatchEvent] = []
         self.caught_up: list[Outbox] = []
-        """Those that have taken all, and are to follow it again when it grows."""
+        """The outboxes that have fetched all events, and must follow the feed again when it
+        grows."""
 
 
 class Outbox:
-    """What one client is to be sent; the driver moves the bytes."""
+    """The output of one client; the driver moves the bytes."""
 
     def __init__(self, transport: Transport, identities: tuple[Id, ...]) -> None:
         self.transport = transport
         self.identities = identities
-        """Who its client is: that decides which events it is told of."""
+        """They decide which events the client may get."""
         self.feeds: list[tuple[EventFeed, int]] = []
-        """Where events wait for it, and from which place on."""
+        """Each feed with events for this client, and the position of the first one."""
         self.notified = 0
-        """The number of the last event that it has taken."""
+        """The number of the last event taken."""
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
         self.unsent_parts = 0
-        """In how many objects the driver holds what it could not send."""
+        """How many objects the driver holds unsent."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
-        """More than the constant while a long reply is in it, which alone may be longer."""
+        """Raised while a long reply is unsent, which alone may exceed the constant."""
         self.held: deque[SlicedReply | bytes] = deque()
-        """What is to be sent, from the first reply on that is still being built."""
+        """The output from the first unfinished long reply on."""
         self.held_bytes = 0
         self.dirty = False
-        """Whether it stands in the list of connections with output."""
+        """Whether the transport was woken since the last `take_output`."""
         self.has_taken = False
-        """Whether its client has taken something of what waited for it, since the last look."""
+        """Whether the client has read anything since the last tick."""
         self.stuck_ms = 0
-        """For how long it has taken nothing of that."""
+        """For how long it has read nothing of the waiting output."""
         self.close_when_sent = False
-        """Nothing is added any more; it closes once everything is sent."""
         self.cut = False
-        """Nothing of it is sent any more."""
+        """Nothing more is sent."""
         self.fault = ""
-        """For what it was cut here, if it was: the operator is told when it is closed."""
+        """Why the connection is being closed; it is logged then."""
         self.finishing_ms = -1
-        """Since when the last of it waits to be sent; -1: it does not."""
+        """Since when a closing connection has waited for its client to read; -1: it has not."""
 
     def write(self, data: bytes, replies: int = 0) -> None:
-        """Add bytes to what is to be sent, with so many replies, unless it is all over."""
+        """Append bytes that hold this many replies, unless the connection is closing."""
         if self.feeds:
             self.catch_up()
         self.sent_count += replies
@@ -154,7 +153,7 @@ class Outbox:
             self._write_behind(data)
 
     def write_ahead(self, data: bytes) -> None:
-        """As `write`, before replies that are still being built."""
+        """Append bytes ahead of the unfinished long replies."""
         if self.close_when_sent:
             return
         self.outbox.append(data)
@@ -164,23 +163,23 @@ class Outbox:
             self.transport.wake()
 
     def answer_ping(self, xid: int, zxid: int) -> None:
-        """Answer a ping in the state `zxid`, before replies that are still being built.
+        """Answer a ping ahead of the unfinished long replies.
 
-        Behind those, events may wait that led to this state: then it is not told, or the client
-        would believe that it has heard of them.
+        Events may be held behind those. The reply then bears zxid 0, or the client would believe
+        that it had seen the events.
         """
         self.catch_up()
         self.write_ahead(encode_reply(xid, 0 if self.held else zxid, 0))
 
     def notify(self, event: WatchEvent) -> None:
-        """Write an event if its client may read the znode; once, though several watches hear it."""
+        """Write an event if the client may read the znode; once, even if several watches match."""
         if event.number > self.notified:
             self.notified = event.number
             if may_read(event.acl, self.identities):
                 self.write(event.frame)
 
     def follow(self, feed: EventFeed) -> None:
-        """What is added to a feed from now on is for this connection, too."""
+        """Subscribe to the events that are added to a feed from now on."""
         if not self.close_when_sent:
             self.feeds.append((feed, len(feed.events)))
 
@@ -200,13 +199,13 @@ class Outbox:
         return len(events)
 
     def deliver(self, event: int, path: bytes, zxid: int) -> None:
-        """Send an event that setWatches makes up for; its reply may still be being built."""
+        """Send an event that setWatches makes up for, ahead of that request's reply."""
         if not self.held:
             self.catch_up()
         self.write_ahead(encode_notification(event, path, zxid))
 
     def hold(self, reply: SlicedReply) -> None:
-        """Let all that is written from now on wait for a reply that is being built."""
+        """Hold all further output behind a long reply."""
         self.catch_up()
         self.held.append(reply)
 
@@ -218,7 +217,7 @@ class Outbox:
             self.abort()
 
     def release(self) -> None:
-        """Put out what waited for a reply that is whole now."""
+        """Move finished long replies, and what was held behind them, to the output."""
         held = self.held
         while held:
             item = held[0]
@@ -239,21 +238,21 @@ class Outbox:
 
     @property
     def sliced_count(self) -> int:
-        """How many replies are being built."""
+        """How many long replies are held."""
         return sum(isinstance(item, SlicedReply) for item in self.held)
 
     def is_full(self, portion: int) -> bool:
-        """Whether its client has enough to take, or a reply is due that is still being built."""
+        """Whether more than `portion` is unsent, or a long reply is unfinished."""
         return self.outbox_bytes > portion or bool(self.held)
 
     def take_output(self) -> list[bytes]:
-        """Return what is to be sent now; the driver then says by `sent` how much of it is."""
+        """Return the bytes to send; the driver then calls `sent`."""
         self.dirty = False
         output, self.outbox = self.outbox, []
         return output
 
     def sent(self, unsent_bytes: int) -> None:
-        """Its client has taken all that was ever given to the driver, but for so much."""
+        """Note that the socket has taken all output but `unsent_bytes`."""
         if self.outbox_bytes > unsent_bytes:
             self.has_taken = True
         self.outbox_bytes = unsent_bytes
@@ -261,12 +260,12 @@ class Outbox:
             self.outbox_bytes_max = OUTBOX_BYTES_MAX
             self.unsent_parts = 0
 
-    def left_in(self, parts: int) -> None:
-        """The driver holds what it could not send in so many objects."""
+    def note_unsent_parts(self, parts: int) -> None:
+        """Note how many objects the driver holds unsent."""
         self.unsent_parts = parts
 
     def stuck_for(self, passed_ms: int) -> int:
-        """So much time has passed: return for how long it has taken nothing of what waits."""
+        """Add the time of one tick; return for how long the client has read nothing."""
         if self.has_taken or not self.outbox_bytes:
             self.has_taken = False
             self.stuck_ms = 0
@@ -292,7 +291,7 @@ class Outbox:
         self.finish()
 
     def drop_output(self) -> None:
-        """Forget what was to be sent, and the replies that are being built."""
+        """Forget all output, and the unfinished long replies."""
         self.feeds.clear()
         self.outbox.clear()
         self.outbox_bytes = 0
@@ -302,15 +301,15 @@ class Outbox:
         self.held.clear()
         self.held_bytes = 0
 
-    def is_left(self, now_ms: int) -> bool:
-        """Whether its client has not taken the last of it for too long."""
+    def is_finish_overdue(self, now_ms: int) -> bool:
+        """Whether the client has left its last reply unread for FINISH_MS."""
         if self.finishing_ms < 0:
             self.finishing_ms = now_ms
         return now_ms - self.finishing_ms > FINISH_MS
 
 
 class SlicedReplies:
-    """The replies that one replica builds slice by slice."""
+    """The long replies that one replica is building."""
 
     def __init__(self) -> None:
         self._under_way: deque[SlicedReply] = deque()
@@ -321,11 +320,11 @@ class SlicedReplies:
 
     @property
     def are_many(self) -> bool:
-        """Whether no more should be begun now."""
+        """Whether no more should be begun."""
         return len(self._under_way) >= UNDER_WAY_MAX
 
     def begin(self, outbox: Outbox, slices: Slices) -> None:
-        """Make the first slice, and the place for all of them; `slices` makes whole frames."""
+        """Reserve a reply's place and make its first slice; `slices` returns whole frames."""
         if outbox.sliced_count >= SLICED_MAX:
             slices.close()
             outbox.fault = f"it has asked for more than {SLICED_MAX} long replies between writes"
@@ -336,7 +335,7 @@ class SlicedReplies:
         self._make_slice(reply)
 
     def make_slice(self) -> None:
-        """Go on with the one whose turn it is."""
+        """Make a slice of the reply whose turn it is."""
         under_way = self._under_way
         reply = under_way[0]
         if sum([each.gathered_bytes for each in under_way]) > GATHERED_BYTES_MAX:
@@ -400,7 +399,7 @@ class CommandQueue:
 
 
 def reply_of(slices: Slices, xid: int, zxid: int) -> Slices:
-    """Make a body into the reply to a request; it shows the state as of `zxid`."""
+    """Put a reply header, or an error, before a body that is built in slices."""
     try:
         parts = yield from slices
     except ZooKeeperError as error:

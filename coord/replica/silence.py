@@ -1,17 +1,18 @@
-"""Finds the links that may lead nowhere, although their sockets are open.
+"""Finds links that may be dead although their sockets are open.
 
-A proxy or a firewall between two replicas can answer TCP itself after it has lost its far side.
-Only silence shows that. The driver is told of a silent link, and replaces it if the peer runs.
+A proxy or a firewall between two replicas can keep answering TCP after it has lost its far side,
+and only silence shows that. The driver replaces a silent link if the peer is running.
 
-1. A replica expects to hear from a peer after it has sent that peer something, and from all peers
-   while it has no leader. An idle link between two followers costs nothing.
-2. After half an election timeout without a byte the replica sends a Ping. After the other half the
-   link is silent. A link that carries one direction alone is silent at the end that hears nothing.
-3. On a slow network a Ping waits behind long frames. So a replica that is receiving a long frame
-   sends Pongs unasked.
-4. A replica that was paused begins to count anew.
-5. A replica of an older release knows neither message. It answers a PreVote, which binds nobody,
-   and gets more time instead of rule 3.
+1. A replica expects to hear from a peer after sending it something, and from all peers while there
+   is no leader. An idle link between two followers costs nothing.
+2. After half an election timeout without a byte, the replica sends a Ping. After the other half,
+   the link is silent. A link that works in one direction only is silent at the end that hears
+   nothing.
+3. On a slow network a Ping waits behind long frames. So a replica sends Pongs unasked while it
+   receives a long frame.
+4. A replica that was paused restarts its timers.
+5. A replica of an older release knows neither message. It is sent a PreVote, which binds nobody,
+   and gets more time in place of rule 3.
 """
 
 from typing import Final
@@ -35,7 +36,7 @@ class SilenceWatch:
         self._now_ms = 0
 
     def tick(self, now_ms: int) -> None:
-        """Ask the peers that are missed, and report the links on which that had no answer."""
+        """Ping the peers that are quiet, and report the links on which a ping went unanswered."""
         was_paused = now_ms - self._now_ms > self._election_ms
         self._now_ms = now_ms
         is_led = self._node.serves
@@ -48,14 +49,14 @@ class SilenceWatch:
                 self._expect(link)
 
     def pinged(self, peer: int, _ping: Ping) -> None:
-        """Answer, and expect no answer to that."""
+        """Answer a Ping; the Pong expects no answer."""
         self._links.ready[peer].transport.send(encode(Pong()))
 
     def ponged(self, _peer: int, _pong: Pong) -> None:
-        """It has been heard, which is all that it is for."""
+        """Do nothing: `Link.hear` has noted the message."""
 
     def _acknowledge(self, link: Link) -> None:
-        """A part of a frame has come (rule 3)."""
+        """Note that part of a frame has arrived (rule 3)."""
         link.is_arriving = False
         link.excuse(self._now_ms)
         is_due = self._now_ms - link.ponged_ms >= self._election_ms // 3
@@ -82,7 +83,7 @@ class SilenceWatch:
         """How long the answer may take (rules 2 and 5)."""
         if link.level >= EIGHTH_RULES:
             return self._election_ms // 2
-        # A voter whose heartbeats wait behind long frames speaks by itself: it holds pre-votes.
+        # A voter whose heartbeats wait behind long frames is heard anyway: it sends pre-votes.
         votes = self._node.counts(link.peer, link.disk_id)
         transfer_ms = 0 if votes else link.unanswered_bytes // SLOWEST_BYTES_PER_MS
         return self._election_ms * 3 // 2 + transfer_ms

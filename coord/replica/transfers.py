@@ -1,30 +1,30 @@
-"""Snapshots on their way: a whole tree for a replica that is too far behind the log.
+"""Sends snapshots to replicas that are too far behind the log, and receives them.
 
-The leader streams the tree as it was flushed last, chunk by chunk, with a few chunks under way;
-the receiver stores them in a new folder and answers each. When the last one is stored and synced,
-consensus is told; it decides when, and whether, the new tree replaces the old one.
+The leader streams its last checkpoint in chunks, a few at a time. The receiver stores each chunk in
+a new folder and answers it. When the last chunk is flushed, consensus decides whether and when the
+new tree replaces the old one.
 
-While a transfer lasts, the sender's log is kept for the receiver, and the file of its tree grows.
-So whoever stands still, with its disk or in all, is waited for no longer than STANDSTILL_MS_MAX;
-one whose link is lost, while a disk of the sender fills, for no longer than it takes to dial again.
+During a transfer the sender cannot trim its log, and the file of its tree grows. So it waits for a
+stalled receiver for STANDSTILL_MS_MAX at most. If the link is lost while the sender's disk is
+filling, it waits only for DIAL_MS_MAX.
 
-A large tree takes minutes, and leaders change. So a transfer goes on when its sender leads no more:
+A large tree takes minutes, so a transfer survives a change of the leader and a lost link:
 
-T1. That is safe, for only what is committed is flushed: a tree shows what belongs to the history of
-    every later leader. Consensus takes it in whatever epoch is promised by then, as it takes
-    committed entries (`Journal.install`). The entries behind it come from whoever leads.
-T2. A new leader knows nothing of it, and offers its own tree. That offer waits until the transfer
-    is over, whole or not, and is refused then: so the leader asks what the receiver has, and sends
-    what its log holds behind that. Only if it has trimmed that does it send a tree. Its log is kept
-    for that one: a change of leaders costs one more tree at the most.
-T3. Who leads again goes on with what it still sends.
-T4. While an offer waits, a sender that stands still is waited for no longer than it had sent: if it
-    is gone, the way to the tree is twice as long at the most. One whose link is lost is waited for
-    no longer than it takes to dial again.
-T5. With a link no tree is lost. Both sides keep what they have, and over the next one the sender
-    repeats its offer and what was not answered. Who cannot go on with that refuses it. Before that
-    offer nothing is answered: the sender may have begun another life, and a new tree under the old
-    number.
+T1. That is safe, because a checkpoint holds only committed entries, which every later leader has.
+    Consensus installs it in whatever epoch is promised by then. The later entries come from the new
+    leader.
+T2. The new leader does not know of the transfer, and offers its own snapshot. That offer waits
+    until the transfer has ended, and is then refused. The leader asks what the receiver has, and
+    sends the rest from its log. It sends a snapshot only if it has trimmed those entries, and then
+    keeps its log: a change of the leader costs at most one more snapshot.
+T3. A sender that becomes leader again continues its transfer.
+T4. While an offer waits, the receiver waits for a stalled sender only as long as that sender had
+    been sending, so a dead sender at most doubles the time. Without a link it waits for DIAL_MS_MAX
+    at most.
+T5. When the link is lost, both sides keep what they have. On the next link the sender repeats its
+    offer and the unanswered chunks; a receiver that cannot continue refuses them. The receiver
+    answers nothing before that offer: the sender may have restarted, and reused the transfer's
+    number for another snapshot.
 """
 
 from collections import deque
@@ -46,22 +46,22 @@ from coord.replica.messages import (
 )
 
 CATCHING_UP_ENTRIES_MAX: Final = 100_000
-"""Entries that may be added while a peer catches up after its snapshot, or as many as during that,
-before the log is trimmed all the same: a peer that takes longer would never be done."""
+"""After a snapshot, the sender keeps its log for the peer until it has grown by this many entries,
+or by as many as during the transfer. A slower peer would never catch up."""
 CATCHING_UP_BYTES_MAX: Final = 256 << 20
-"""The same in bytes, for an entry may have a megabyte and more."""
+"""The same in bytes: an entry can have a megabyte and more."""
 AWAY_ENTRIES_MAX: Final = 10_000
 """The same for a peer whose link is gone: it may come back soon, or never."""
 AWAY_BYTES_MAX: Final = 128 << 20
 """The same in bytes."""
 STANDSTILL_MS_MAX: Final = 300_000
-"""How long one side waits for the other: a disk that hangs for a minute or two costs less than to
-send a large tree again."""
+"""How long one side waits for the other: a disk that hangs for two minutes costs less than sending
+a large tree again."""
 DIAL_MS_MAX: Final = 10_000
-"""How long it takes at the most until two replicas that reach each other have a link."""
+"""The longest time that two replicas which can reach each other need to make a link."""
 OFFER_MS_MAX: Final = 120_000
-"""How long an offer waits before its sender is to make a newer one: it keeps the view of its tree
-meanwhile, and would take the receiver for one that stands still."""
+"""A waiting offer is refused after this time. Its sender holds a view of its tree meanwhile, and
+would take the receiver for stalled."""
 CHUNKS_UNDER_WAY: Final = 4
 """Chunks sent and not answered: enough to keep the receiver's disk busy, little memory."""
 GIVE_UP: Final = -1
@@ -69,14 +69,15 @@ TRANSFER_MESSAGES: Final = (SnapshotOffer, SnapshotChunk, SnapshotAnswer, TreeRe
 
 
 class TransferBrokenError(Exception):
-    """The view of the tree cannot be read any longer; the transfer begins again at a newer one."""
+    """The view of the tree can no longer be read; the transfer must restart at a newer
+    checkpoint."""
 
 
 class SnapshotSource(Protocol):
-    """A consistent view of the flushed tree, read in order."""
+    """A consistent view of the last checkpoint, read in order."""
 
     point: LogPosition
-    """The tree is the state after this place in the log."""
+    """The last entry that the snapshot includes."""
     configuration: bytes
     """The configuration in force there, encoded."""
 
@@ -84,37 +85,34 @@ class SnapshotSource(Protocol):
         """The next chunk; None after the last one; raises TransferBrokenError."""
 
     def close(self) -> None:
-        """Give the view back."""
+        """Release the view."""
 
 
 class SnapshotSink(Protocol):
     """A new tree being written."""
 
     name: str
-    """What the log will call it."""
+    """The name by which the log will refer to it."""
 
     def feed(self, chunk: bytes, done: Callable[[bool], None]) -> None:
-        """Store a chunk; `done(True)` when that is so, `done(False)` when the chunk is damaged."""
+        """Store a chunk, then call `done` with whether it was intact."""
 
     def finish(self, done: Callable[[bool], None]) -> None:
-        """Make everything durable."""
+        """Flush the tree, then call `done` with whether it is intact."""
 
     def abandon(self) -> None:
-        """Drop it."""
+        """Delete the unfinished tree."""
 
 
 class SnapshotStore(Protocol):
-    """Where trees are read from and written to (the driver's half)."""
+    """The driver's source and sink of snapshots."""
 
     @property
     def applied_bytes(self) -> int:
-        """Bytes of all entries that were applied so far: by so many the log grows."""
+        """The size of all entries applied so far; it measures the growth of the log."""
 
     def export(self, least_index: int) -> SnapshotSource | None:
-        """Open the flushed tree for reading; None when it is older than that, or not there yet.
-
-        Then it is flushed soon: ask again.
-        """
+        """Open the last checkpoint; None if it lacks `least_index`. A newer one follows soon."""
 
     def receive(self) -> SnapshotSink:
         """Begin a new tree."""
@@ -131,7 +129,7 @@ class SnapshotReceiver(Protocol):
 
 
 class _Standstill:
-    """Since when a count has been the same."""
+    """Measures for how long a count has not changed."""
 
     def __init__(self) -> None:
         self._count = -1
@@ -151,14 +149,14 @@ class _Sending:
         self.epoch = epoch
         self.export = export
         self.applied_bytes = applied_bytes
-        """As it was when the transfer began."""
+        """At the start of the transfer."""
         self.next_number = 0
         self.under_way: deque[SnapshotChunk] = deque()
-        """Those that are not answered."""
+        """The unanswered chunks."""
         self.standstill = _Standstill()
         self.is_linked = True
         self.is_held = True
-        """The view of the tree is kept for the receiver, and the log above it."""
+        """Whether the view of the tree, and the log after it, are still kept for the receiver."""
         self.following = export.next_chunk()
         """Read one ahead, to know which chunk is the last."""
 
@@ -172,7 +170,8 @@ class _Sending:
         self.export.close()
 
     def offer(self) -> SnapshotOffer:
-        """What is offered, or goes on from the first chunk that is not answered."""
+        """Return the offer that begins the transfer, or resumes it at the first unanswered
+        chunk."""
         return SnapshotOffer(
             transfer=self.transfer,
             epoch=self.epoch,
@@ -186,16 +185,15 @@ class _Sending:
 
 @define
 class _CatchingUp:
-    """What a peer that has its snapshot still needs of the log, and until when that is kept."""
+    """The entries that a peer needs after its snapshot, and the limits of keeping them."""
 
     first: int
-    """The entry that its snapshot shows."""
+    """The last entry of its snapshot."""
     until: int
-    """The last one of the log when it had that."""
+    """The end of the log when it had the snapshot."""
     index_max: int
-    """It is given up when the log goes further,"""
     bytes_max: int
-    """or when more than that was applied."""
+    """The entries are no longer kept once the log or the applied bytes pass these limits."""
 
 
 class _Receiving:
@@ -208,21 +206,20 @@ class _Receiving:
         self.begun_ms = begun_ms
         self.next_number = 0
         self.size = 0
-        """Bytes that have come."""
         self.answered = 0
-        """So many chunks are stored; the sender knows, or asks again over its next link (T5)."""
+        """How many chunks are stored."""
         self.standstill = _Standstill()
         self.is_linked = True
 
     def goes_on_with(self, offer: SnapshotOffer) -> bool:
-        """Whether that is this tree, after its link was lost (T5)."""
-        # One that begins with its first chunk may come from another life of the sender.
+        """Whether an offer on a new link resumes this transfer (T5)."""
+        # An offer from chunk 0 may come from a restarted sender.
         return offer.first > 0 and offer.transfer == self.offer.transfer
 
 
 @frozen
 class _Waiting:
-    """An offer that came while another sender's tree was on its way (T2)."""
+    """An offer that arrived during another sender's transfer (T2)."""
 
     peer: int
     transfer: int
@@ -240,7 +237,6 @@ class Transfers:
         receiver: SnapshotReceiver,
         complain: Callable[[str], None] = lambda _line: None,
     ) -> None:
-        """`complain` takes a line for the operator."""
         self._complain = complain
         self._node = node
         self._links = links
@@ -249,11 +245,11 @@ class Transfers:
         self._sending: dict[int, _Sending] = {}
         self._catching_up: dict[int, _CatchingUp] = {}
         self.delivered: dict[int, int] = {}
-        """By peer: the entry that the last snapshot shows which it received whole from here."""
+        """By peer: the last entry of the newest snapshot that this replica has delivered to it."""
         self._receiving: _Receiving | None = None
         self._waiting: _Waiting | None = None
         self._taken: tuple[int, int] | None = None
-        """The sender and the number of the last transfer that was received whole."""
+        """The sender and the number of the last complete incoming transfer."""
         self._now_ms = 0
         self._last_transfer = 0
         self._handlers: dict[type, Callable[[int, Any], None]] = {
@@ -265,7 +261,7 @@ class Transfers:
 
     @property
     def lowest_index(self) -> int | None:
-        """The log above this entry is needed by a transfer, or after it; None when none is."""
+        """The log must be kept after this entry; None: no transfer needs it."""
         if not self._sending and not self._catching_up:
             return None
         needed = [item.export.point.index for item in self._sending.values() if item.is_held]
@@ -273,7 +269,7 @@ class Transfers:
         return min(needed, default=None)
 
     def _needed_to_catch_up(self) -> list[int]:
-        """From where on peers still need the log that grew during their transfer."""
+        """Return the last entry of each peer that is catching up after its snapshot."""
         stored = {item.peer: item.stored for item in self._node.peers}
         last, applied_bytes = self._node.last_index, self._trees.applied_bytes
         for peer, need in list(self._catching_up.items()):
@@ -284,30 +280,30 @@ class Transfers:
 
     @property
     def is_receiving(self) -> bool:
-        """Whether a tree is on its way to this replica."""
+        """Whether a snapshot is arriving."""
         return self._receiving is not None and self._receiving.is_linked
 
     @property
     def incoming(self) -> tuple[int, int]:
-        """Who sends this replica a tree, and how many bytes have come; zeros: nobody."""
+        """The sender of the incoming snapshot and the bytes received; zeros if there is none."""
         receiving = self._receiving
         return (receiving.peer, receiving.size) if receiving is not None else (0, 0)
 
     def received(self, peer: int, message: Any) -> None:
-        """A message about a transfer has come."""
+        """Handle one of the TRANSFER_MESSAGES."""
         self._handlers[type(message)](peer, message)
 
     def discard(self, name: str) -> None:
-        """Consensus does not need a received tree."""
+        """Delete a received tree that consensus does not need."""
         self._trees.discard(name)
 
     def give_up_receiving(self) -> None:
-        """Another tree is to be installed: the one that is being received is not needed."""
+        """Abandon the incoming snapshot, because another one is being installed."""
         if self._receiving is not None:
             self._give_up(self._receiving)
 
     def peer_lost(self, peer: int) -> None:
-        """The link to a peer is gone; what went over it goes on over another (T5)."""
+        """Suspend the transfers of a lost link (T5)."""
         need = self._catching_up.get(peer)
         if need is not None:
             need.index_max = min(need.index_max, self._node.last_index + AWAY_ENTRIES_MAX)
@@ -323,7 +319,7 @@ class Transfers:
             self._receiving.is_linked = False
 
     def peer_linked(self, peer: int) -> None:
-        """There is a link to a peer: go on with what it is being sent (T5)."""
+        """Resume the transfer to a peer that has a new link (T5)."""
         sending = self._sending.get(peer)
         if sending is not None:
             sending.is_linked = True
@@ -331,7 +327,7 @@ class Transfers:
                 self._links.send(peer, encode(message))
 
     def tick(self, now_ms: int, *, is_filling: bool = False) -> None:
-        """Wait no longer for who stands still; `is_filling`: a disk here has little room left."""
+        """Give up on stalled peers; `is_filling`: a disk of this replica has little room left."""
         self._now_ms = now_ms
         for peer, sending in list(self._sending.items()):
             self._judge_receiver(peer, sending, DIAL_MS_MAX if is_filling else STANDSTILL_MS_MAX)
@@ -346,7 +342,7 @@ class Transfers:
         if not sending.is_linked:
             self._end_sending(peer)
         elif sending.is_held:
-            # What it answers next shows that it goes on. Only then is it sent another tree.
+            # The peer gets another snapshot only after its next answer shows that it runs.
             sending.let_go()
             self._complain(f"replica {peer} stands still while it is sent the tree")
 
@@ -365,12 +361,12 @@ class Transfers:
     # --------------------------------------------------------------------------- sending
 
     def _requested(self, peer: int, message: TreeRequest) -> None:
-        """A peer has lost its state, but not its log; it asks again and again."""
+        """Serve a peer that has lost its state but not its log; it repeats its request."""
         if peer not in self._sending:
             self.send(peer, self._node.epoch, message.least_index)
 
     def send(self, peer: int, epoch: int, least_index: int = 0) -> None:
-        """Begin to send the flushed tree to a peer, if it is not older than that."""
+        """Begin to send the last checkpoint to a peer, if it includes `least_index`."""
         sending = self._sending.get(peer)
         if sending is not None and sending.is_held:
             return  # T3
@@ -397,7 +393,7 @@ class Transfers:
             try:
                 sending.following = sending.next_chunk()
             except TransferBrokenError:
-                # Whoever waits for more must be told: it asks for nothing else meanwhile.
+                # The receiver must be told: it asks for nothing else while it waits for chunks.
                 broken = SnapshotChunk(
                     sending.transfer, sending.next_number, last=True, content=None
                 )
@@ -454,13 +450,13 @@ class Transfers:
             self._give_up(receiving)
             receiving = None
         if message.first:
-            return  # what was received of it is gone, or whole: its chunks are answered accordingly
+            return  # that transfer is abandoned or complete, and `_chunk` answers accordingly
         self._taken = None
         if receiving is None:
             self._receiving = _Receiving(peer, message, self._trees.receive(), self._now_ms)
             return
-        # Who replaces its own offer, as earlier releases do when they lead again, would do so with
-        # every heartbeat. Its chunks are refused: then it begins once more, and stays with that.
+        # A leader of an earlier release that is elected again replaces its own offer, and would do
+        # so at every heartbeat. Once its chunks are refused, it begins anew and keeps to that.
         if peer == receiving.peer:
             self._give_up(receiving)
             return
@@ -469,7 +465,7 @@ class Transfers:
             self._waiting = _Waiting(peer, message.transfer, self._now_ms)
 
     def _refuse_waiting(self) -> None:
-        """Whose offer waits is to look again what this replica needs."""
+        """Make the sender of the waiting offer ask again what this replica needs."""
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             self._links.send(waiting.peer, encode(SnapshotAnswer(waiting.transfer, GIVE_UP)))

@@ -152,7 +152,7 @@ class ClientSocket:
     def _count_unsent(self) -> None:
         """Tell the replica's budget of what has come to lie here."""
         connection, before = self.connection, self._counted_bytes
-        connection.left_in(self._send_buffer.part_count)
+        connection.note_unsent_parts(self._send_buffer.part_count)
         self._counted_bytes = connection.outbox_bytes + connection.unsent_parts * OBJECT_BYTES
         self._clients.memory.grown(max(0, self._counted_bytes - before))
 
