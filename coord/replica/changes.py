@@ -1,5 +1,4 @@
-"""The leader's side of changing the ensemble: clients' requests, and the changes that it makes
-itself.
+"""The leader's side of changing the ensemble: clients' requests, and its own changes.
 
 One change at a time, the leader:
 

@@ -223,8 +223,7 @@ class WriteAges:
         return now_ms + self._ahead_ms
 
     def age_ms(self, zxid: int, time_ms: int, now_ms: int) -> int:
-        """Return a lower bound of the age of write `zxid`, which bears the time of day
-        `time_ms`."""
+        """Return the least possible age of write `zxid`, whose time of day is `time_ms`."""
         place = bisect_left(self._zxids, zxid)
         if place == 0:
             return now_ms - self._seen_ms[0] + max(0, self._began_wall_ms - time_ms)

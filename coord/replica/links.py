@@ -89,11 +89,20 @@ class LinkTransport(Protocol):
         """Send as much of the queue as the socket takes at once, then close."""
 
 
+OnSilence = Callable[["Link"], None]
+"""Tells the driver that a link has become silent: see `silence`."""
+
+
+def _keep(_link: "Link") -> None:
+    """Ignore a silent link: a driver without sockets has no dead ones."""
+
+
 class Link:
     """One connection between two replicas."""
 
-    def __init__(self, transport: LinkTransport, peer: int) -> None:
+    def __init__(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> None:
         self.transport = transport
+        self.on_silence = on_silence
         self.peer = peer
         """The peer's replica id; 0 until its Hello."""
         self.dialed = peer != 0
@@ -216,20 +225,18 @@ class Links:
         self.ready: dict[int, Link] = {}
         self.level = 0
         """The format level in force; 0: not known yet."""
-        self.on_silence: Callable[[Link], None] = _keep
-        """Set by the driver."""
         self.mute: set[int] = set()
         """Replicas whose address accepts connections, but does not answer."""
 
-    def dialed(self, transport: LinkTransport, peer: int) -> Link:
+    def dialed(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> Link:
         """Begin the handshake on a link that this replica has opened."""
-        link = Link(transport, peer)
+        link = Link(transport, peer, on_silence)
         self._greet(link)
         return link
 
-    def accepted(self, transport: LinkTransport) -> Link:
+    def accepted(self, transport: LinkTransport, on_silence: OnSilence = _keep) -> Link:
         """Return a link that another side has opened; it must speak first."""
-        return Link(transport, 0)
+        return Link(transport, 0, on_silence)
 
     def greeted(self, link: Link, message: object) -> bool:
         """Judge the first message of a link; return whether the link is ready now.
@@ -441,10 +448,6 @@ class Links:
             return None
         self.rivals[peer] = hello.disk_id
         return present
-
-
-def _keep(_link: Link) -> None:
-    """Ignore a silent link: a driver without sockets has no dead ones."""
 
 
 def _place(link: Link) -> str:

@@ -71,7 +71,7 @@ class SilenceWatch:
                 self._links.send(link.peer, encode(self._question(link)))
         elif self._now_ms - link.quiet_since_ms >= self._answer_ms(link):
             link.is_silent = True
-            self._links.on_silence(link)
+            link.on_silence(link)
 
     def _question(self, link: Link) -> Ping | PreVote:
         if link.level >= EIGHTH_RULES:

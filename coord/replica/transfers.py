@@ -69,8 +69,7 @@ TRANSFER_MESSAGES: Final = (SnapshotOffer, SnapshotChunk, SnapshotAnswer, TreeRe
 
 
 class TransferBrokenError(Exception):
-    """The view of the tree can no longer be read; the transfer must restart at a newer
-    checkpoint."""
+    """The view of the tree is unreadable now; the transfer must restart at a newer checkpoint."""
 
 
 class SnapshotSource(Protocol):
@@ -170,8 +169,7 @@ class _Sending:
         self.export.close()
 
     def offer(self) -> SnapshotOffer:
-        """Return the offer that begins the transfer, or resumes it at the first unanswered
-        chunk."""
+        """Return the offer that begins the transfer, or resumes it."""
         return SnapshotOffer(
             transfer=self.transfer,
             epoch=self.epoch,

@@ -214,7 +214,6 @@ class Listeners:
     def begin(self, nursery: trio.Nursery) -> None:
         """Dial, and admit who comes, with tasks of this nursery."""
         self._nursery = nursery
-        self._replica.links.on_silence = lambda link: nursery.start_soon(self._close_if_dead, link)
         self.follow_members()
         nursery.start_soon(self._doubt_own_name)
 
@@ -301,7 +300,7 @@ class Listeners:
 
     def _admit_peer(self, sock: Stream, address: str) -> None:
         transport = self._peer_socket(sock, address)
-        link = self._replica.links.accepted(transport)
+        link = self._replica.links.accepted(transport, self._fell_silent)
         transport.start(link)
         self._nursery.start_soon(self._expect_hello, link, transport)
 
@@ -369,7 +368,7 @@ class Listeners:
         if stream is None:
             return ""
         transport = self._peer_socket(stream, str(place))
-        link = self._replica.links.dialed(transport, other)
+        link = self._replica.links.dialed(transport, other, self._fell_silent)
         try:
             transport.start(link)
         except OSError as error:  # the kernel can watch no more sockets
@@ -384,6 +383,9 @@ class Listeners:
             return ""
         self._close(link)
         return MUTE
+
+    def _fell_silent(self, link: Link) -> None:
+        self._nursery.start_soon(self._close_if_dead, link)
 
     async def _close_if_dead(self, link: Link) -> None:
         """Close a silent link as soon as its peer is known to run, or after a long silence."""

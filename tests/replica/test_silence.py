@@ -16,13 +16,14 @@ class Watched:
     def __init__(self, level=EIGHTH_RULES, disk_id=1002, serves=True):
         node = known(1, serves=serves)
         self.links = Links(node, print)
-        self.link = self.links.ready[2] = self.links.accepted(FakeTransport())
+        self.link = self.links.ready[2] = self.links.accepted(
+            FakeTransport(), lambda _link: self.silent_at.append(self.now_ms)
+        )
         self.link.peer, self.link.level, self.link.disk_id = 2, level, disk_id
         self.sent = self.link.transport.sent
         self.watch = SilenceWatch(node, self.links, ELECTION_MS)
         self.now_ms = 0
         self.silent_at = []
-        self.links.on_silence = lambda _link: self.silent_at.append(self.now_ms)
 
     def wait(self, ms, tick_ms=TICK_MS):
         for _ in range(ms // tick_ms):

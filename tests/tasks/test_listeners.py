@@ -177,9 +177,9 @@ async def accepted(listener):
     return (await trio.to_thread.run_sync(listener.accept))[0]
 
 
-def fall_silent(links, link):
+def fall_silent(link):
     link.is_silent = True
-    links.on_silence(link)
+    link.on_silence(link)
 
 
 async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_knock(tmp_path):
@@ -191,7 +191,7 @@ async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_knock(tmp_p
         before = links.ready[1]
         kept_ms = before.transport._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
         assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
-        fall_silent(links, before)
+        fall_silent(before)
         for is_answered in False, True:
             with await accepted(listener) as knock:
                 assert await trio.to_thread.run_sync(knock.recv, 9) == NO_FRAME
@@ -210,7 +210,7 @@ async def test_the_link_to_a_peer_that_was_only_paused_is_kept(tmp_path):
         dialled(listeners) as (_, listener),
     ):
         links = listeners.replica.links
-        fall_silent(links, links.ready[1])
+        fall_silent(links.ready[1])
         with await accepted(listener):
             links.ready[1].hear(1)
         with pytest.raises(trio.TooSlowError):
