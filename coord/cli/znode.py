@@ -5,12 +5,21 @@ import sys
 from typing import Any
 
 from coord.client import Stat, Znode
+from coord.difference import visible
+
+
+def for_terminal(data: bytes) -> bytes:
+    """Return data for standard output: as it is, but on a terminal with escape codes as text."""
+    if not sys.stdout.isatty():
+        return data
+    lines = data.decode(errors="backslashreplace").replace("\r\n", "\n").split("\n")
+    return "\n".join(map(visible, lines)).encode()
 
 
 def print_data(data: bytes) -> None:
-    """Write data as it is, and a line end."""
+    """Write data, and a line end."""
     sys.stdout.flush()
-    sys.stdout.buffer.write(data + b"\n")
+    sys.stdout.buffer.write(for_terminal(data) + b"\n")
     sys.stdout.buffer.flush()
 
 

@@ -101,6 +101,21 @@ addWatch -m PERSISTENT /p
 removewatches -r /p | coord: removewatches: NoWatcher: -r /p
 removewatches -p /p
 """,
+    "checks before a write": """
+create --json /a {"size":1,} | coord: the data is no JSON: *
+create --dry-run /a/b x | coord: create: NoNode: *
+create --dry-run --json /a {"size":1} | + {"size":1}
+create --json /a {"size":1} | /a
+create --dry-run /a x | coord: create: NodeExists: *
+set --json /a NaN | coord: the data is no JSON: *
+set --dry-run /a {"size":2} | - size: 1 | + size: 2
+set --dry-run --if-version 1 /a {} | coord: set: BadVersion: *
+set --if-version=1 /a {} | coord: set: BadVersion: *
+get /a | {"size":1}
+set /a {} --json --if-version 0
+set /a -- --json
+get /a | --json
+""",
     "data that is no text": """
 create /a | /a
 set -b /a /wBoZWxsbw==
@@ -326,7 +341,8 @@ async def test_commands_options_and_paths_of_the_live_tree_are_completed(shell):
         await zk.create(path)
     assert await completed(shell, "getE") == ["getEphemerals"]
     assert await completed(shell, "help redo") == ["help redo"]
-    assert await completed(shell, "create -") == [f"create -{each}" for each in "sectp"]
+    options = [*"sectp", "-json", "-dry-run"]
+    assert await completed(shell, "create -") == [f"create -{each}" for each in options]
     assert await completed(shell, "get /a") == ["get /app"]
     assert await completed(shell, "get -s /app/o") == ["get -s /app/one", "get -s /app/other"]
     assert await completed(shell, "get /app/t") == ['get "/app/two words"']

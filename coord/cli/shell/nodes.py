@@ -9,7 +9,10 @@ from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, whole
 from coord.cli.znode import data_record, record, stat_record, stat_text
-from coord.client import Acl, Id, NoNode, Permission
+from coord.client import Acl, BadVersion, Id, NodeExists, NoNode, Permission
+from coord.client.typed import from_json
+from coord.client.znodes import parent_of
+from coord.difference import difference
 from coord.duration import seconds_of
 
 BATCH: Final = 1000
@@ -27,11 +30,19 @@ async def create(shell: Shell, given: Arguments) -> None:
             "what has a ttl is neither ephemeral nor a container: -t goes without both"
         )
     ttl = seconds_of(given.values["t"], "ms") if "t" in given.values else None
+    content, acls = _checked(data.encode(), given), parse_acl(acl) if acl else None
     zk = await shell.zk()
+    if "-dry-run" in flags:
+        if "s" not in flags and await zk.exists(path):
+            raise NodeExists(path)
+        if "p" not in flags and not await zk.exists(parent_of(path)):
+            raise NoNode(path)
+        _show_difference(shell, path, None, content)
+        return
     created = await zk.create(
         path,
-        data.encode(),
-        parse_acl(acl) if acl else None,
+        content,
+        acls,
         ephemeral="e" in flags,
         sequence="s" in flags,
         container="c" in flags,
@@ -39,6 +50,21 @@ async def create(shell: Shell, given: Arguments) -> None:
         makepath="p" in flags,
     )
     shell.output.show({"path": created}, [created])
+
+
+def _checked(data: bytes, given: Arguments) -> bytes:
+    """Return the data; with --json raise UsageError for what the client's `typed` would refuse."""
+    if "-json" in given.flags:
+        try:
+            from_json(data)
+        except (ValueError, RecursionError) as error:
+            raise UsageError(f"the data is no JSON: {error}") from None
+    return data
+
+
+def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes) -> None:
+    lines = difference(before, after)
+    shell.output.show({"path": path, "dry_run": True, "difference": lines}, lines)
 
 
 async def get(shell: Shell, given: Arguments) -> None:
@@ -71,7 +97,7 @@ def dump(data: bytes) -> Iterator[str]:
 async def set_data(shell: Shell, given: Arguments) -> None:
     """Replace the data of a znode."""
     path, data = given.words[:2]
-    version = given.number("v", -1)
+    version = given.number("-if-version", given.number("v", -1))
     if len(given.words) > 2:
         version = whole(given.words[2])
     content = data.encode()
@@ -80,7 +106,14 @@ async def set_data(shell: Shell, given: Arguments) -> None:
             content = b64decode(content, validate=True)
         except ValueError:
             raise UsageError(f"{data[:40]} is no base64") from None
-    stat = await (await shell.zk()).set(path, content, version)
+    content, zk = _checked(content, given), await shell.zk()
+    if "-dry-run" in given.flags:
+        found = await zk.get(path)
+        if version not in (-1, found.stat.version):
+            raise BadVersion(path)
+        _show_difference(shell, path, found.data, content)
+        return
+    stat = await zk.set(path, content, version)
     shell.output.show(
         {"path": path, "stat": stat_record(stat)}, stat_text(stat) if "s" in given.flags else ()
     )

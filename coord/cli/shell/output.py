@@ -8,6 +8,7 @@ from typing import Any, Protocol
 import click
 
 from coord.cli.shell.bar import ProgressBar
+from coord.cli.znode import for_terminal
 
 
 class Aside(Protocol):
@@ -43,7 +44,7 @@ class Output:
             lines = (
                 line if isinstance(line, bytes) else line.encode(errors="replace") for line in text
             )
-            self._write(b"\n".join(lines))
+            self._write(for_terminal(b"\n".join(lines)))
         elif self.as_json and value is not None:
             self._write(json.dumps(value).encode())
 

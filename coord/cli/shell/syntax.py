@@ -37,7 +37,7 @@ class ShellCommand:
     action: Callable[[Any, Arguments], Awaitable[None]]
     """Carries it out in the `Shell` it is given, which knows rows, and so has no name here."""
     options: str = ""
-    """The names of its options, without their dash; with a colon when a value follows."""
+    """The names of its options, without one dash; with a colon when a value follows."""
     words: tuple[int, int] = (1, 1)
     """The least and the greatest number of its other words."""
 
@@ -62,6 +62,9 @@ class ShellCommand:
                 if not waiting:
                     raise UsageError(f"write: {self.usage}")
                 values[letters] = waiting.pop(0)
+            elif word.startswith("--") and f"{letters.partition('=')[0]}:" in known:
+                name, _, value = letters.partition("=")
+                values[name] = value
             elif letters in known:
                 flags.add(letters)
             elif letters and all(letter in known for letter in letters):

@@ -35,10 +35,10 @@ COMMANDS: Final[dict[str, ShellCommand]] = {
         "connect [HOSTS]", "begin a new session, with HOSTS", sessions.connect, "", (0, 1)
     ),
     "create": ShellCommand(
-        "create [-s] [-e] [-c] [-t TTL] [-p] PATH [DATA] [ACL]",
+        "create [-s] [-e] [-c] [-t TTL] [-p] [--json] [--dry-run] PATH [DATA] [ACL]",
         "create a znode: sequential, ephemeral, container, TTL in ms or as 30s, with its parents",
         nodes.create,
-        "s e c t: p",
+        "s e c t: p -json -dry-run",
         (1, 3),
     ),
     "delete": ShellCommand(
@@ -108,10 +108,10 @@ COMMANDS: Final[dict[str, ShellCommand]] = {
         "c d p r a l",
     ),
     "set": ShellCommand(
-        "set [-s] [-b] [-v VERSION] PATH DATA [VERSION]",
-        "replace data, if it has this VERSION; with -b DATA is base64",
+        "set [-s] [-b] [-v|--if-version VERSION] [--json] [--dry-run] PATH DATA [VERSION]",
+        "replace data, if it has this VERSION; with -b DATA is base64, with --json it must be JSON",
         nodes.set_data,
-        "s b v:",
+        "s b v: -if-version: -json -dry-run",
         (2, 3),
     ),
     "setAcl": ShellCommand(
