@@ -103,6 +103,21 @@ def shown_time(time_ms: int) -> str:
     return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
+def in_epoch_ms(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    """Read an option's past time, in UTC unless it names a zone; return ms since 1970."""
+    if text is None:
+        return None
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        raise click.BadParameter(f"{text} is no time: write 2026-12-20T10:30") from None
+    if time.tzinfo is None:
+        time = time.replace(tzinfo=UTC)
+    if time > datetime.now(UTC):
+        raise click.BadParameter(f"{text} is still to come: it is read as UTC; write 10:30+02:00")
+    return int(time.timestamp() * 1000)
+
+
 def in_seconds(
     unit: str,
 ) -> Callable[[click.Context, click.Parameter, str | None], float | None]:

@@ -16,9 +16,11 @@ from coord.lazy import lasting_imports
 
 COMMANDS = {
     "backup": ("backup", "Take a backup, or check one."),
+    "config": ("config", "Keep znodes as files in a folder: diff, apply, fetch."),
     "dev": ("dev", "Run an ensemble on loopback."),
     "elect": ("lock", "Run a command while leading."),
     "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
+    "history": ("history", "Show the past versions of a znode, or revert to one."),
     "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
     "leader": ("ensemble", "Say who is to lead."),
     "lock": ("lock", "Run a command while holding a lock."),
@@ -40,7 +42,7 @@ The module holds a click command of the same name: `import_` for `import`.
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 """These may run as services, and so may `backup --follow`: `Hangups` takes their SIGHUP."""
 NEED_UNIX = frozenset(
-    {"backup", "dev", "export", "import", "migrate", "rescue", "restore", "serve"}
+    {"backup", "dev", "export", "history", "import", "migrate", "rescue", "restore", "serve"}
 )
 """These run replicas, or handle their files."""
 

@@ -100,7 +100,7 @@ def test_a_command_that_a_page_names_is_there():
     for name, *words in named:
         command = main.get_command(context, name)
         assert command is not None, f"coord {name}"
-        if isinstance(command, click.Group) and name != "backup" and words:
+        if isinstance(command, click.Group) and name not in ("backup", "history") and words:
             assert command.get_command(context, words[0]), f"coord {name} {words[0]}"
         own, _, typed = " ".join(words).partition("-- ")
         for option in re.findall(r"--[a-z][\w-]*", own):

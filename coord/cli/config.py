@@ -1,0 +1,220 @@
+"""`coord config`: a folder of files and a subtree of znodes, brought into line either way."""
+
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, with_reasons
+from coord.cli.reviewing import confirm, dry_run_option, in_session, show, yes_option
+from coord.cli.servers import client_config, hosts_option
+from coord.cli.shell.nodes import parse_acl
+from coord.cli.shell.syntax import UsageError
+from coord.client import Acl, Client, ClientConfig, ConnectionLoss
+from coord.client.config import refuse_odd_path
+from coord.difference import difference, visible
+from coord.publishing.applying import (
+    ApplyPlan,
+    plan_apply,
+    require_publishable,
+    with_acls,
+    with_parents,
+)
+from coord.publishing.edits import (
+    ChangedMeanwhile,
+    PublishError,
+    ZnodeEdit,
+    commit,
+    require_unchanged,
+    transactions_of,
+)
+from coord.publishing.fetching import carry_out, plan_fetch
+from coord.publishing.folder import read_folder, uncommitted
+from coord.publishing.subtree import LiveSubtree, read_subtree
+
+DIFFERS: Final = 1
+"""Exit status of `diff`, as of diff(1)."""
+NAMED_MAX: Final = 10
+"""So many are named of a list that nobody has to approve."""
+ENDS: Final[Ends] = {
+    ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
+    (PublishError, UsageError, ValueError): (WRONG, lambda e: visible(with_reasons(str(e), e))),
+    OSError: (WRONG, lambda error: visible(f"{error.filename}: {error.strerror}")),
+}
+
+
+@click.group()
+def config() -> None:
+    """Keep the znodes below a path as files in a folder, for example in git.
+
+    A file is a znode. A directory is a znode with children; its data is in its file @data.
+    Dotfiles, ephemeral znodes and /zookeeper are left alone.
+    """
+
+
+def _folder_and_path(*, must_exist: bool) -> Callable[[Callable[..., None]], Any]:
+    kind = click.Path(exists=must_exist, file_okay=False, path_type=Path)
+    folder, path = click.argument("folder", type=kind), click.argument("path")
+    return lambda command: folder(path(hosts_option(command)))
+
+
+delete_option = click.option("--delete", is_flag=True, help="Delete the znodes that FOLDER lacks.")
+check_option = click.option("--no-check", is_flag=True, help="Take *.json files that are no JSON.")
+
+
+@config.command()
+@_folder_and_path(must_exist=True)
+@delete_option
+@check_option
+def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -> None:
+    """Show what `coord config apply` would change at and below PATH.
+
+    Exit status: 0 when nothing; 1 when something; 2 when FOLDER or the znodes cannot be used; 69
+    when no server answers.
+    """
+    with explained(ENDS):
+        plan = _shown_plan(folder, path, hosts, WRONG, deletes=delete, checks_json=not no_check)
+    sys.exit(DIFFERS if plan.edits else 0)
+
+
+@config.command()
+@_folder_and_path(must_exist=True)
+@delete_option
+@check_option
+@click.option("--plan", "approved", help="Write only if `diff` has shown this plan; do not ask.")
+@click.option("--acl", help="For new znodes, as scheme:id:cdrwa,...  [default: the parent's]")
+@dry_run_option
+@yes_option
+def apply(
+    folder: Path, path: str, hosts: str, approved: str | None, acl: str | None, **flags: bool
+) -> None:
+    """Write the files of FOLDER to the znodes at and below PATH; shows the difference, and asks.
+
+    Exit status: 0 when PATH is in line; 1 when you, or the servers, refuse, or somebody has changed
+    a znode meanwhile; 2 when FOLDER or PATH cannot be used; 69 when no server answers.
+    """
+    with explained(ENDS):
+        named: Sequence[Acl] | None = parse_acl(acl) if acl else None
+        plan = _shown_plan(
+            folder, path, hosts, REFUSED, deletes=flags["delete"], checks_json=not flags["no_check"]
+        )
+    if not plan.edits or flags["dry_run"]:
+        return
+    if approved not in (None, plan.fingerprint):
+        give_up(f"files or znodes have changed since plan {approved}; nothing was written", REFUSED)
+    if approved is None and not flags["yes"]:
+        confirm("Apply?")
+    settings = client_config(hosts)
+
+    async def write(zk: Client) -> None:
+        await _write(zk, (await with_acls(zk, plan, named)).edits, settings)
+
+    in_session(hosts, settings, write)
+    print("applied")
+
+
+@config.command()
+@_folder_and_path(must_exist=False)
+@click.option("--delete", is_flag=True, help="Delete the files whose znodes do not exist.")
+@click.option("--force", is_flag=True, help="Overwrite changes that are not committed to git.")
+@dry_run_option
+@yes_option
+def fetch(folder: Path, path: str, hosts: str, **flags: bool) -> None:
+    """Write the znodes at and below PATH to the files of FOLDER; shows the difference, and asks.
+
+    Exit status: 0 when FOLDER is in line; 1 when you refuse, or uncommitted changes would be lost;
+    2 when FOLDER or PATH cannot be used; 69 when no server answers.
+    """
+    with explained(ENDS):
+        refuse_odd_path(path)
+        settings = client_config(hosts)
+        local = read_folder(folder, path) if folder.exists() else {}
+        live = in_session(hosts, settings, lambda zk: _read(zk, path, settings))
+        plan = plan_fetch(folder, local, live, deletes=flags["delete"])
+        changes = [(str(e.file), e.before, e.after) for e in plan.edits]
+        _show(changes, plan.kept, live.left_alone)
+        if not plan.edits or flags["dry_run"]:
+            return
+        overwritten = [file for edit in plan.edits if (file := edit.overwritten)]
+        if not flags["force"] and (unsaved := uncommitted(folder, overwritten)):
+            give_up(
+                f"uncommitted changes would be lost in {visible(_some([*map(str, unsaved)]))}:"
+                " commit them, or overwrite them with --force. Nothing was written",
+                REFUSED,
+            )
+        if not flags["yes"]:
+            confirm("Fetch?")
+        carry_out(plan)
+    print("fetched")
+
+
+async def _read(zk: Client, path: str, settings: ClientConfig) -> LiveSubtree:
+    return await read_subtree(zk, path, has_chroot=bool(settings.hosts.chroot))
+
+
+def _shown_plan(
+    folder: Path, path: str, hosts: str, refused: int, *, deletes: bool, checks_json: bool
+) -> ApplyPlan:
+    refuse_odd_path(path)
+    settings, local = client_config(hosts), read_folder(folder, path)
+
+    async def compare(zk: Client) -> tuple[ApplyPlan, LiveSubtree]:
+        live = await _read(zk, path, settings)
+        plan = plan_apply(local, live, deletes=deletes)
+        return (plan if live.znodes else await with_parents(zk, plan, path)), live
+
+    plan, live = in_session(hosts, settings, compare, refused)
+    require_publishable(plan, local, checks_json=checks_json)
+    _show([(e.path, e.before, e.after) for e in plan.edits], plan.kept, live.left_alone)
+    if plan.edits:
+        print(f"plan {plan.fingerprint}")
+    if (count := len([*transactions_of(plan.edits)])) > 1:
+        print(f"this takes {count} transactions: clients may see the states between them")
+    return plan
+
+
+def _show(
+    changes: Sequence[tuple[str, Any, Any]], kept: Sequence[str], left_alone: Mapping[str, str]
+) -> None:
+    """Print each change: a name, and both sides, which are None, bytes, or have `data`."""
+    counts = dict.fromkeys(("create", "change", "delete"), 0)
+    for name, before, after in changes:
+        verb = "create" if before is None else "delete" if after is None else "change"
+        counts[verb] += 1
+        old, new = (getattr(side, "data", side) for side in (before, after))
+        show(f"{verb} {name}", difference(old, new))
+    if kept:
+        show(f"kept, though the other side lacks it: {_some(kept)}")
+    for reason in dict.fromkeys(left_alone.values()):
+        paths = [path for path, its in left_alone.items() if its == reason]
+        show(f"left alone, {reason}: {_some(paths)}")
+    summary = ", ".join(f"{count} to {verb}" for verb, count in counts.items() if count)
+    print(summary or "nothing to change")
+
+
+def _some(names: Sequence[str]) -> str:
+    more = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")
+
+
+async def _write(zk: Client, edits: Sequence[ZnodeEdit], settings: ClientConfig) -> None:
+    """Write all edits; an error gets a note on how many were written."""
+    transactions, done = [*transactions_of(edits, len(settings.hosts.chroot.encode()))], 0
+    try:
+        if len(transactions) > 1:
+            await require_unchanged(zk, edits)
+        with progress("apply") as advance:
+            for some in transactions:
+                await commit(zk, some)
+                done += len(some)
+                advance(done, len(edits))
+    except Exception as error:
+        if isinstance(error, ConnectionLoss):
+            error.add_note("`coord config diff` shows what is left to write")
+        elif done:
+            error.add_note(f"the first {done:,} of {len(edits):,} changes were written")
+        elif isinstance(error, ChangedMeanwhile):
+            error.add_note("nothing was written")
+        raise

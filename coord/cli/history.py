@@ -1,0 +1,266 @@
+"""`coord history PATH --from FOLDER`: the versions of a znode, and the way back to one."""
+
+import json
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+import click
+
+from coord.cli.console import (
+    REFUSED,
+    WRONG,
+    Ends,
+    explained,
+    give_up,
+    in_epoch_ms,
+    progress,
+    shown_time,
+    warn,
+)
+from coord.cli.reviewing import confirm, dry_run_option, in_session, show, yes_option
+from coord.cli.servers import client_config, hosts_option
+from coord.cli.znode import data_record, for_terminal
+from coord.client import Client, NoNode, Znode
+from coord.client.znodes import parent_of, writing
+from coord.difference import difference, visible
+from coord.history.audit_log import with_audit
+from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
+from coord.history.reading import NoSuchVersion, ZnodeHistory, read_history
+from coord.publishing.edits import PublishError, ZnodeEdit, commit
+from coord.state.genesis import NewerReleaseError
+from coord.state.record import NodeKind
+from coord.storage.errors import StorageError
+from coord.storage.replay import WantedState
+
+ENDS: Final[Ends] = {
+    (NoSuchVersion, NewerReleaseError): (REFUSED, lambda error: visible(str(error))),
+    (StorageError, ValueError): (WRONG, lambda error: visible(str(error))),
+    OSError: (WRONG, lambda e: visible(f"{e.filename}: {e.strerror}" if e.filename else str(e))),
+}
+
+
+def _bound(context: click.Context, option: click.Parameter, text: str | None) -> WantedState:
+    """Read a time, or else a zxid."""
+    try:
+        return WantedState(time_ms=in_epoch_ms(context, option, text))
+    except click.BadParameter:
+        with suppress(ValueError):
+            return WantedState(zxid=int(text or "", 0))
+        raise
+
+
+def _version(_context: click.Context, _option: click.Parameter, text: str | None) -> Any:
+    """Return the arguments of `ZnodeHistory.version`."""
+    if text is None:
+        return None
+    try:
+        return {"zxid": int(text, 16)} if text.lower().startswith("0x") else {"number": int(text)}
+    except ValueError:
+        raise click.BadParameter(f"{text} is no version: write 3, or a zxid as 0x1f") from None
+
+
+def _source_options(command: Callable[..., None]) -> Callable[..., None]:
+    kind = click.Path(exists=True, file_okay=False, path_type=Path)
+    for add in (
+        click.option("--until", callback=_bound, help="The last time or zxid."),
+        click.option("--since", callback=_bound, help="2026-12-20T10:30 in UTC, or a zxid: 0x1f."),
+        click.option("--from", "folder", type=kind, required=True, help="A follower's folder."),
+        click.argument("path"),
+    ):
+        command = add(command)
+    return command
+
+
+class _History(click.Group):
+    """`coord history PATH` is `coord history list PATH`."""
+
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        if args and args[0] not in {*self.commands, *context.help_option_names}:
+            args = ["list", *args]
+        return super().parse_args(context, args)
+
+
+@click.group(cls=_History)
+def history() -> None:
+    """Show what a znode held before and who changed it, or bring a version back.
+
+    Reads the folder of `coord backup --follow`, which may be running. `coord history PATH --from
+    FOLDER` is short for `coord history list PATH --from FOLDER`.
+    """
+
+
+@history.command("list")
+@_source_options
+@click.option("--recursive", "-r", is_flag=True, help="Show the znodes below PATH, too.")
+@click.option("--version", callback=_version, help="Print the data of this version, or zxid, only.")
+@click.option(
+    "--audit",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="A replica's log with audit lines, for users and ports; may be repeated.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print a line of JSON for each change.")
+def list_(
+    version: Any, audit: Sequence[Path], *, recursive: bool, as_json: bool, **source: Any
+) -> None:
+    """Show each version of PATH, the oldest first: when, by whom, and the difference.
+
+    Exit status: 0 when it is shown; 1 when the folder has no such znode or version; 2 when the
+    folder cannot be used.
+    """
+    with explained(ENDS):
+        found = with_audit(_read(is_recursive=recursive, **source), audit)
+        data = None if version is None else found.version(**version).data
+    if data is not None:
+        is_text = as_json or sys.stdout.isatty()
+        told = json.dumps(data_record(data)).encode() if as_json else for_terminal(data)
+        sys.stdout.buffer.write(told + b"\n" if is_text else told)
+        return
+    for event in found.events:
+        if as_json:
+            print(json.dumps(_record(event)))
+        elif isinstance(event, Gap):
+            show(_told_gap(event))
+        else:
+            show(_heading(event), _lines(event))
+    if all(isinstance(event, Gap) for event in found.events):
+        is_limited = any(source[bound] != WantedState() for bound in ("since", "until"))
+        if not is_limited:
+            give_up(f"{source['folder']} knows no znode {visible(found.path)}", REFUSED)
+        warn(f"no change of {visible(found.path)} is known in that time")
+
+
+@history.command()
+@_source_options
+@click.option("--to", required=True, callback=_version, help="The version, or its zxid: 0x1f.")
+@click.option("--if-version", type=int, help="Replace this version, though the folder lacks it.")
+@hosts_option
+@dry_run_option
+@yes_option
+def revert(
+    to: Any, if_version: int | None, hosts: str, *, dry_run: bool, yes: bool, **source: Any
+) -> None:
+    """Write an earlier version of PATH back, as a new version; shows the difference, and asks.
+
+    It writes only if the znode is as the folder has seen it last, and stays so while you decide.
+    PATH is the full path: a chroot in --hosts does not count.
+
+    Exit status: 0 when the znode has that data; 1 when there is no such version, somebody has
+    changed the znode meanwhile, or you or the servers refuse; 2 when the folder cannot be used; 69
+    when no server answers.
+    """
+    with explained(ENDS):
+        settings = client_config(hosts)
+        settings = attrs.evolve(settings, hosts=attrs.evolve(settings.hosts, chroot=""))
+        past = _read(**source)
+        path, wanted = past.path, past.version(**to)
+    live = in_session(hosts, settings, lambda zk: _current(zk, path, wanted), REFUSED)
+    if live is not None and live.data == wanted.data:
+        show(f"{path} has the data of version {wanted.version} already")
+        return
+    now = "deleted" if live is None else f"version {live.stat.version}"
+    show(
+        f"{path}: {now} -> the data of version {wanted.version}, of {shown_time(wanted.mtime_ms)}",
+        difference(live and live.data, wanted.data),
+    )
+    _require_expected(past, live, if_version)
+    if dry_run:
+        return
+    if not yes:
+        confirm("Revert?")
+    edit = ZnodeEdit(path, live, wanted.data, _last_acl(past, wanted))
+    in_session(hosts, settings, lambda zk: commit(zk, [edit]))
+    show(f"reverted: {path} is at version {0 if live is None else live.stat.version + 1}")
+
+
+def _read(folder: Path, path: str, **options: Any) -> ZnodeHistory:
+    with progress("history") as advance:
+        return read_history(folder, path, advance=advance, **options)
+
+
+async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
+    """Return the znode; None if it is missing and can be created."""
+    await zk.sync()
+    with suppress(NoNode):
+        return await zk.get(path)
+    if wanted.kind == NodeKind.EPHEMERAL:
+        raise PublishError(f"{path} was ephemeral: only its owner can bring it back")
+    if await zk.exists(parent_of(path)) is None:
+        raise PublishError(f"{parent_of(path)} is gone, too: revert or create it first")
+    return None
+
+
+def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | None) -> None:
+    """End the command if the znode is not as the history, or the user, says."""
+    version, last = live and live.stat.version, past.latest
+    if if_version is not None:
+        if version != if_version:
+            give_up(f"the znode is not at version {if_version}; nothing was written", REFUSED)
+    elif (live and writing(live.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
+        way_out = "" if live is None else f", or replace that change with --if-version {version}"
+        give_up(
+            f"somebody has changed {visible(past.path)} since the last write in the folder; nothing"
+            f" was written. Read the history again{way_out}",
+            REFUSED,
+        )
+
+
+def _last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> Any:
+    """Return the ACL for a znode that is created again: the one that it had last."""
+    changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
+    return (next((each.after or each.before for each in changes), None) or wanted).acl
+
+
+def _heading(change: ZnodeChange) -> str:
+    version = "" if change.after is None else f"version {change.after.version}  "
+    return (
+        f"{shown_time(change.time_ms)}  {change.path}  {version}{change.action}"
+        f"{_told_author(change.author)}  zxid 0x{change.zxid:x}"
+    )
+
+
+def _told_author(author: Author | None) -> str:
+    if author is None:
+        return ""
+    who = f" by {', '.join(author.users)}" if author.users else ""
+    where = f" from {author.address}" if author.address else ""
+    return f"{who}{where} (session 0x{author.session:x})"
+
+
+def _told_gap(gap: Gap) -> str:
+    since, until = (each and shown_time(each) for each in (gap.since_ms, gap.until_ms))
+    when = f"after {since}" if not until else f"before {until}"
+    if since and until:
+        when = f"between {since} and {until}"
+    return f"-- writes {when} are not known: {gap.reason}"
+
+
+def _lines(change: ZnodeChange) -> list[str]:
+    before, after = change.before, change.after
+    lines = difference(before.data if before else None, after.data if after else None)
+    if before and after and before.encoded_acl != after.encoded_acl:
+        sides = (("-", before), ("+", after))
+        lines += [visible(f"{sign} ACL {','.join(side.shown_acl)}") for sign, side in sides]
+    return lines or (["@ the same data"] if change.action == Action.SET else [])
+
+
+def _record(event: ZnodeChange | Gap) -> dict[str, Any]:
+    if isinstance(event, Gap):
+        return {"action": "gap", **attrs.asdict(event)}
+    after, author = event.after, event.author
+    return {
+        "action": event.action.name.lower(),
+        "path": event.path,
+        "time_ms": event.time_ms,
+        "zxid": event.zxid,
+        "version": after and after.version,
+        "session": author and f"0x{author.session:x}",
+        "users": author.users if author else [],
+        "address": (author and author.address) or None,
+        **(data_record(after.data) if after else {}),
+        "difference": _lines(event),
+    }

@@ -1,0 +1,77 @@
+"""What `coord history` and `coord config` share: show a difference, ask, then write."""
+
+import os
+import sys
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import click
+
+from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, give_up, with_reasons
+from coord.cli.servers import connected, shown
+from coord.difference import visible
+
+if TYPE_CHECKING:
+    from coord.client import Client, ClientConfig
+
+Result = TypeVar("Result")
+_COLOURS: Final = {"-": "red", "+": "green", "@": "cyan"}
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Write without asking.")
+dry_run_option = click.option("--dry-run", is_flag=True, help="Show the difference, and stop.")
+
+
+def show(heading: str, lines: Iterable[str] = ()) -> None:
+    """Print a heading, and the lines of a difference below it."""
+    told = [(visible(heading), None), *((f"    {each}", _COLOURS.get(each[0])) for each in lines)]
+    has_colours = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+    text = "\n".join(click.style(t, fg=c) if c and has_colours else t for t, c in told)
+    encoding = sys.stdout.encoding
+    print(text.encode(encoding, "backslashreplace").decode(encoding))
+
+
+def confirm(question: str) -> None:
+    """End the command unless the user agrees."""
+    sys.stdout.flush()
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
+    try:
+        answer = sys.stdin.readline()
+    except KeyboardInterrupt:
+        sys.exit(INTERRUPTED)
+    if not answer.endswith("\n") or not sys.stdin.isatty():
+        print(file=sys.stderr)
+    if answer.strip().lower() not in ("y", "yes"):
+        give_up("nothing was written" + ("" if answer else "; a script needs --yes"), REFUSED)
+
+
+def in_session(
+    hosts: str,
+    config: "ClientConfig",
+    work: Callable[["Client"], Awaitable[Result]],
+    refused: int = REFUSED,
+) -> Result:
+    """Do some work in a session of its own, so that none is open while the user thinks.
+
+    An error ends the command with one line; `refused` is the exit status of a refusal.
+    """
+    import trio
+
+    from coord.client import ConnectionLoss, ZooKeeperError
+    from coord.publishing.edits import ChangedMeanwhile, PublishError
+
+    async def run() -> Result:
+        async with connected(config) as zk:
+            return await work(zk)
+
+    try:
+        return trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True)
+    except KeyboardInterrupt:
+        sys.exit(INTERRUPTED)
+    except trio.TooSlowError:
+        give_up(f"no server of {shown(hosts)} answers", UNAVAILABLE)
+    except ZooKeeperError as error:
+        sentence = with_reasons(f"{type(error).__name__}: {Exception.__str__(error)}", error)
+        give_up(visible(sentence), UNAVAILABLE if isinstance(error, ConnectionLoss) else refused)
+    except (PublishError, ValueError) as error:
+        status = refused if isinstance(error, ChangedMeanwhile) else WRONG
+        give_up(visible(with_reasons(str(error), error)), status)

@@ -1,0 +1,1 @@
+"""The past of znodes, read from the folder of `coord backup --follow`."""

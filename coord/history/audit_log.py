@@ -1,0 +1,45 @@
+"""Completes the authors of a history from the audit logs of the replicas."""
+
+import gzip
+import json
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import attrs
+
+from coord.history.changes import Author, ZnodeChange
+from coord.history.reading import ZnodeHistory
+
+
+def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
+    """Return a history whose users and addresses are those in these logs; raises OSError."""
+    changes = (each for each in history.events if isinstance(each, ZnodeChange))
+    wanted = {(each.zxid, each.author.session) for each in changes if each.author}
+    authors = {
+        (zxid, author.session): author
+        for log in logs
+        for zxid, author in _authors_in(log)
+        if (zxid, author.session) in wanted
+    }
+    events = [
+        attrs.evolve(each, author=authors.get((each.zxid, each.author.session), each.author))
+        if isinstance(each, ZnodeChange) and each.author
+        else each
+        for each in history.events
+    ]
+    return attrs.evolve(history, events=events)
+
+
+def _authors_in(log: Path) -> Iterator[tuple[int, Author]]:
+    """Go through the audit lines of a log, which may be compressed or have syslog's prefixes."""
+    opened = gzip.open if log.suffix == ".gz" else open
+    with opened(log, "rt", encoding="utf-8", errors="replace") as lines, suppress(EOFError):
+        for line in lines:
+            if '"audit"' not in line:
+                continue
+            with suppress(ValueError, LookupError, TypeError):  # cut off, or another kind of line
+                told = json.loads(line[line.index("{") :])["audit"]
+                users = tuple(dict.fromkeys(u for u in told["users"] if u != "super:"))
+                author = Author(int(told["session"], 16), users, told["address"])
+                yield int(told["zxid"], 16), author

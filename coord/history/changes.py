@@ -1,0 +1,112 @@
+"""What a history consists of: states of znodes, the changes between them, and gaps."""
+
+from enum import StrEnum
+
+import attrs
+
+from coord import jute
+from coord.frozen import frozen
+from coord.state import record as znode
+from coord.state.permissions import AclList, identities_of, user_name
+from coord.wire.records import Acl
+
+
+class Action(StrEnum):
+    """What happened to a znode."""
+
+    CREATED = "created"
+    SET = "set"
+    ACL_SET = "ACL set"
+    DELETED = "deleted"
+    SESSION_CLOSED = "deleted: its session was closed"
+    SESSION_EXPIRED = "deleted: its session expired"
+    SESSION_ENDED = "deleted: its session had ended"
+    TTL_OVER = "deleted: its time to live was over"
+    EMPTIED = "deleted: the container was empty"
+    FOUND = "found in a backup"
+    MISSING = "missing in a backup"
+
+
+@frozen
+class ZnodeVersion:
+    """One version of a znode."""
+
+    data: bytes
+    """Empty for null, too."""
+    version: int
+    czxid: int
+    mzxid: int
+    mtime_ms: int
+    kind: int
+    """A `NodeKind`."""
+    encoded_acl: bytes = attrs.field(repr=False)
+    """Contains the hashes of passwords: never show it."""
+
+    @classmethod
+    def of(cls, record: bytes) -> "ZnodeVersion":
+        """Read a stored record."""
+        stat, data, acl = znode.stat_of(record), znode.data_of(record), znode.acl_of(record)
+        kind = record[znode.KIND_AT]
+        return cls(data, stat.version, stat.czxid, stat.mzxid, stat.mtime, kind, acl)
+
+    @property
+    def acl(self) -> tuple[Acl, ...]:
+        """The ACL, with the hashes of passwords."""
+        return jute.decode_all(AclList, self.encoded_acl).acls or ()
+
+    @property
+    def shown_acl(self) -> list[str]:
+        """The ACL as `scheme:user:cdrwa`, without hashes."""
+        bits = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
+        return [
+            f"{each.id.scheme}:{user_name(each.id)}:"
+            + "".join(letter for letter, bit in bits.items() if each.perms & bit)
+            for each in self.acl
+        ]
+
+
+@frozen
+class Author:
+    """The session that caused a change."""
+
+    session: int
+    users: tuple[str, ...] = ()
+    """Its logins as `scheme:name`."""
+    address: str = ""
+    """The client's IP address, with the port if an audit log has it; "" if unknown."""
+
+    @classmethod
+    def of(cls, session: int, encoded_identities: bytes) -> "Author":
+        """Read the identities that travel with a write."""
+        ids = identities_of(encoded_identities)
+        users = (f"{i.scheme}:{user_name(i)}" for i in ids if i.scheme not in ("ip", "super"))
+        address = next((each.id or "" for each in ids if each.scheme == "ip"), "")
+        return cls(session, tuple(dict.fromkeys(users)), address)
+
+
+@frozen
+class ZnodeChange:
+    """One step in the history of a znode."""
+
+    path: str
+    action: Action
+    time_ms: int
+    """By the leader's clock. MISSING has the time and the zxid of the backup."""
+    zxid: int
+    before: ZnodeVersion | None
+    """None: the znode did not exist, or the history begins here."""
+    after: ZnodeVersion | None
+    """None: the znode is gone."""
+    author: Author | None = None
+    """None: the ensemble did it, or the folder does not have the write."""
+
+
+@frozen
+class Gap:
+    """A time whose writes the folder does not have."""
+
+    since_ms: int | None
+    """None: all time before `until_ms`."""
+    until_ms: int | None
+    """None: all time after `since_ms`."""
+    reason: str

@@ -1,0 +1,222 @@
+"""Reads the history of a znode or a subtree from the folder of a follower, which may be running.
+
+history = read_history(Path("/backups/coord"), "/app/config")
+for event in history.events: ...
+history.version(3).data
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from coord.frozen import frozen
+from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
+from coord.history.recorder import ChangeRecorder
+from coord.history.scope import ReplayScope
+from coord.state.paths import is_path
+from coord.storage.archive import ArchiveError, Trail
+from coord.storage.archive_files import ArchiveFiles, KeptBackup
+from coord.storage.backups import BackupError
+from coord.storage.rehearsal import SCRATCH
+from coord.storage.replay import WantedState
+from coord.zookeeper.export import state_in
+
+QUICK_PASSES_MAX: Final = 3
+"""If the scope still grows after so many passes over the log, the next pass skips nothing."""
+_RECORD_HEAD_BYTES: Final = 40
+_TOLD_EVERY: Final = 4096
+"""Entries between two reports of progress."""
+ANY_TIME: Final = WantedState()
+
+Advance = Callable[[int, int], None]
+
+
+class NoSuchVersion(LookupError):  # noqa: N818 - says what is wrong
+    """A history has no such version, or several; one sentence."""
+
+
+@frozen
+class ZnodeHistory:
+    """What a folder knows of a path."""
+
+    path: str
+    events: list[ZnodeChange | Gap]
+    """In the order of the log."""
+    latest: ZnodeVersion | None
+    """The znode at the end of the folder; None if it does not exist there."""
+
+    def version(self, number: int | None = None, *, zxid: int | None = None) -> ZnodeVersion:
+        """Return the version with this number, or the one that this zxid wrote."""
+        changes = (e for e in self.events if isinstance(e, ZnodeChange) and e.path == self.path)
+        fitting = {
+            (state.mzxid, state.mtime_ms): state
+            for change in changes
+            for state in (change.before, change.after)
+            if state is not None and (state.version == number or state.mzxid == zxid)
+        }
+        named = f"version {number}" if zxid is None else f"version with zxid 0x{zxid:x}"
+        if not fitting:
+            raise NoSuchVersion(f"the history of {self.path} has no {named}")
+        if len(fitting) > 1:
+            zxids = ", ".join(f"0x{mzxid:x}" for mzxid, _time in list(fitting)[-10:])
+            raise NoSuchVersion(
+                f"{self.path} was created more than once, and had a {named} {len(fitting)} times:"
+                f" name one by its zxid ({zxids}), or narrow the time with --since and --until"
+            )
+        return fitting.popitem()[1]
+
+
+def read_history(
+    folder: Path,
+    path: str,
+    *,
+    is_recursive: bool = False,
+    since: WantedState = ANY_TIME,
+    until: WantedState = ANY_TIME,
+    advance: Advance = lambda _done, _total: None,
+) -> ZnodeHistory:
+    """Return the changes from `since` to `until`, both included.
+
+    Blocks for seconds, and unpacks one backup at a time into TMPDIR or /var/tmp.
+    Raises ValueError for a bad path, StorageError and OSError.
+    """
+    encoded = path.encode(errors="surrogateescape")
+    if not is_path(encoded):
+        raise ValueError(f"{path!r} is no path of a znode: write it as /app/config")
+    reader = FolderReader(ArchiveFiles(folder), encoded, advance, is_recursive=is_recursive)
+    events = [each for each in reader.events(since) if _is_within(each, since, until)]
+    return ZnodeHistory(path, events, reader.states.get(encoded))
+
+
+def _is_within(event: ZnodeChange | Gap, since: WantedState, until: WantedState) -> bool:
+    if isinstance(event, Gap):
+        first_ms, last_ms = event.since_ms, event.until_ms
+    elif not (since.zxid or 0) <= event.zxid <= (event.zxid if until.zxid is None else until.zxid):
+        return False
+    else:
+        first_ms = last_ms = event.time_ms
+    is_early = since.time_ms is not None and last_ms is not None and last_ms < since.time_ms
+    is_late = until.time_ms is not None and first_ms is not None and first_ms > until.time_ms
+    return not is_early and not is_late
+
+
+class FolderReader:
+    """Goes through a folder: a backup, the log behind it up to a gap, the next backup."""
+
+    def __init__(
+        self, files: ArchiveFiles, path: bytes, advance: Advance, *, is_recursive: bool
+    ) -> None:
+        self._files, self._path, self._advance = files, path, advance
+        self._is_recursive = is_recursive
+        self.states: dict[bytes, ZnodeVersion] = {}
+        """The znodes after the events so far."""
+
+    def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
+        """Go through all events, from the newest backup before `since` on."""
+        ensemble, index, zxid, time_ms = "", 0, 0, None
+        faults = [str(each) for each in self._files.unusable.values()]
+        for backup in self._backups_from(since):
+            summary = backup.summary
+            if summary.ensemble == ensemble and backup.position.index <= index:
+                continue  # the log has led past it
+            try:
+                found, recorder, trail = self._replay(backup)
+            except BackupError as error:
+                faults.append(f"{self._files.path(backup.number, 'backup')} is unusable: {error}")
+                continue
+            if (summary.ensemble, summary.zxid) != (ensemble, zxid):
+                reason = _reason_of_gap(ensemble, summary.ensemble, faults)
+                yield Gap(time_ms, summary.taken_ms, reason)
+            yield from self._differences(found, backup)
+            yield from recorder.changes
+            self.states = recorder.states
+            ensemble, index, zxid = summary.ensemble, trail.position.index, recorder.zxid
+            time_ms, loss = max(recorder.time_ms, summary.taken_ms), trail.loss()
+            faults = [] if loss is None else [str(loss)]
+        if not ensemble:
+            lack = f"{self._files.folder} holds no backup of `coord backup --follow`"
+            raise ArchiveError(faults[0] if faults else lack)
+        if faults:
+            yield Gap(time_ms, None, faults[0])
+
+    def _backups_from(self, since: WantedState) -> list[KeptBackup]:
+        """Leave out the backups that a later one makes needless."""
+        backups = list(self._files.backups.values())
+        if since.time_ms is None and len({each.summary.ensemble for each in backups}) > 1:
+            return backups  # the zxids of two ensembles may overlap
+        older = [
+            number
+            for number, each in enumerate(backups)
+            if each.summary.taken_ms < (since.time_ms or 0) or each.summary.zxid < (since.zxid or 0)
+        ]
+        return backups[max(older, default=0) :]
+
+    def _replay(
+        self, backup: KeptBackup
+    ) -> tuple[dict[bytes, ZnodeVersion], ChangeRecorder, Trail]:
+        """Return the znodes in a backup, and the pass over the log behind it."""
+        scope = ReplayScope(self._path, is_recursive=self._is_recursive)
+        scratch = Path(os.environ.get("TMPDIR") or SCRATCH)
+        try:
+            file = self._files.path(backup.number, "backup").open("rb")
+        except FileNotFoundError:
+            raise BackupError("the follower has removed it meanwhile") from None
+        with file:
+            for passes in count(1):
+                file.seek(0)
+                with state_in(file, scratch, self._advance) as store:
+                    recorder = ChangeRecorder(
+                        store, scope, self._path, is_recursive=self._is_recursive
+                    )
+                    found = dict(recorder.states)
+                    trail = self._read_log(backup, recorder, scope)
+                if not scope.is_stale:
+                    break
+                if passes == QUICK_PASSES_MAX:
+                    scope.take_all()
+        return found, recorder, trail
+
+    def _read_log(self, backup: KeptBackup, recorder: ChangeRecorder, scope: ReplayScope) -> Trail:
+        trail, done, total = Trail(self._files, backup), 0, 0
+        for number in self._files.logs:
+            with suppress(OSError):  # the trail reports it
+                if number >= backup.number:
+                    total += self._files.path(number, "log").stat().st_size
+        for entry in trail:
+            recorder.take(entry)
+            done += _RECORD_HEAD_BYTES + len(entry.payload)
+            if not entry.index % _TOLD_EVERY:
+                self._advance(done >> 10, max(done, total) >> 10)
+                if scope.is_stale and scope.is_whole:
+                    break  # the scope cannot grow any more
+        return trail
+
+    def _differences(
+        self, found: dict[bytes, ZnodeVersion], backup: KeptBackup
+    ) -> list[ZnodeChange]:
+        """Return how a backup differs from the znodes before the gap."""
+        summary, known = backup.summary, self.states
+        changed = [
+            ZnodeChange(path.decode(), Action.FOUND, new.mtime_ms, new.mzxid, known.get(path), new)
+            for path, new in found.items()
+            if new != known.get(path)
+        ]
+        missing = [
+            ZnodeChange(path.decode(), Action.MISSING, summary.taken_ms, summary.zxid, old, None)
+            for path, old in known.items()
+            if path not in found
+        ]
+        return sorted(changed + missing, key=lambda each: (each.zxid, each.path))
+
+
+def _reason_of_gap(before: str, after: str, faults: list[str]) -> str:
+    if faults:
+        return faults[0]
+    if not before:
+        return "the folder begins with this backup"
+    if before != after:
+        return "another ensemble took the place of the first, as after a restore"
+    return "the follower was away"

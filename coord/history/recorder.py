@@ -1,0 +1,217 @@
+"""One pass over the log behind a backup: applies the writes of a scope, and records the changes.
+
+The state machine gets each write that matters as an entry of its own. Writes on sessions always
+matter. Unless the scope is whole, the machine has no budget (`coord.operations.slices`): the budget
+of an entry depends on skipped writes. Where the ensemble ran out of budget its log has a SWEEP or a
+COUNTED; one that concerns the scope makes the scope whole.
+"""
+
+from typing import Final
+
+from coord.consensus.log import EntryKind, LogEntry
+from coord.history.changes import Action, Author, ZnodeChange, ZnodeVersion
+from coord.history.scope import CREATES, Part, ReplayScope
+from coord.operations import batch
+from coord.operations.context import Silence
+from coord.operations.machine import StateMachine
+from coord.operations.sessions import Internal
+from coord.operations.slices import BUDGET, UNBOUNDED, descend
+from coord.operations.table import APPLIES
+from coord.state.genesis import QUOTA_PATH
+from coord.state.paths import child_of
+from coord.state.record import NodeKind, data_of, next_version
+from coord.state.store import Store
+from coord.wire.numbers import EventType, OpCode
+
+_ON_ONE_PATH: Final = frozenset(
+    map(int, (*CREATES, OpCode.DELETE, OpCode.SET_DATA, OpCode.SET_ACL, Internal.REAP))
+)
+_ACTIONS: Final[dict[int, Action]] = {
+    EventType.NODE_CREATED: Action.CREATED,
+    EventType.NODE_DATA_CHANGED: Action.SET,
+    EventType.NODE_DELETED: Action.DELETED,
+}
+_SESSION_ENDS: Final[dict[int, Action]] = {
+    OpCode.CLOSE_SESSION: Action.SESSION_CLOSED,
+    Internal.EXPIRE: Action.SESSION_EXPIRED,
+    Internal.SWEEP: Action.SESSION_ENDED,
+}
+_NO_REPLICA: Final = 0
+"""The origin of the entries that the machine gets."""
+
+
+class WriteOutcome(Silence):
+    """Hears what one write did."""
+
+    def __init__(self) -> None:
+        self.events: list[tuple[Action, bytes, bytes]] = []
+        """Action, path and ACL; a multi has one event for each part but its checks."""
+        self.error = 0
+
+    def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:  # noqa: ARG002
+        """Keep the event, unless it is about children."""
+        if event in _ACTIONS:
+            self.events.append((_ACTIONS[event], path, acl))
+
+    def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:  # noqa: ARG002
+        """Keep the error."""
+        self.error = error
+
+
+class ChangeRecorder:
+    """Brings the state of a backup forward, as far as a scope needs it."""
+
+    def __init__(
+        self, store: Store, scope: ReplayScope, path: bytes, *, is_recursive: bool
+    ) -> None:
+        """Record the changes of `path`, and if `is_recursive` those below it."""
+        scope.rewind()
+        self._store, self._scope, self._path = store, scope, path
+        self._below = (child_of(path, b""),) if is_recursive else ()
+        self._skips = not scope.is_whole
+        self._machine = machine = StateMachine(store, budget=UNBOUNDED if self._skips else BUDGET)
+        self._origins = [machine.origin(replica) for replica in range(256)]
+        self._ended = set(machine.ending)  # the sessions whose end may concern the scope
+        self.zxid = machine.zxid
+        self.time_ms = machine.time_ms
+        self.changes: list[ZnodeChange] = []
+        self.states: dict[bytes, ZnodeVersion] = {}
+        """The recorded znodes that exist now."""
+        if record := store.get(path):
+            found = descend(store, path) if is_recursive else [(path, record)]
+            self.states = {each: ZnodeVersion.of(its) for each, its in found}
+        for each, its in descend(store, QUOTA_PATH):
+            scope.note_quota(each, data_of(its))
+
+    def take(self, entry: LogEntry) -> None:
+        """Apply or skip the next entry."""
+        if entry.kind == EntryKind.OPERATIONS:
+            payload = entry.payload
+            self.time_ms = batch.time_of(payload)
+            for bundle in batch.bundles_of(payload):
+                self._take_bundle(payload, bundle)
+        elif entry.kind == EntryKind.CONFIGURATION:
+            outcome = self._apply([], goes_on=False)
+            self._machine.configure(entry.payload, 0, outcome)
+            self.zxid = self._machine.zxid
+            for action, path, _acl in outcome.events:
+                self._record(path, action, self._stored(path), None)
+        if not self._skips:
+            self._apply([], goes_on=False)  # renews the budget for the next entry
+
+    def _take_bundle(self, payload: bytes, bundle: batch.Bundle) -> None:
+        """Leave out what was sent twice or after a gap: rule 3 of the state machine."""
+        replica, start, first, size, at, _end = bundle
+        last_start, last = self._origins[replica]
+        due = last + 1 if start == last_start else 1
+        if start < last_start or not first <= due < first + size:
+            return
+        self._origins[replica] = start, first + size - 1
+        for number in range(first, first + size):
+            session, _attachment, identities, opcode, body, end = batch.operation_at(payload, at)
+            if number >= due:
+                if self._skips and self._is_skipped(opcode, payload, body):
+                    self.zxid += 1
+                else:
+                    outcome = self._apply([payload[at:end]], goes_on=True)
+                    fields = APPLIES[opcode][2].fields(payload, body)
+                    self._note(outcome, (opcode, fields), session, identities)
+            at = end
+
+    def _is_skipped(self, opcode: int, payload: bytes, at: int) -> bool:
+        """Whether a write can be skipped; if not, extend the scope by what it depends on."""
+        scope = self._scope
+        if opcode in _ON_ONE_PATH:
+            length = int.from_bytes(payload[at : at + 4])
+            if scope.skips(payload[at + 4 : at + 4 + length]):
+                return True
+        fields = APPLIES[opcode][2].fields(payload, at)
+        if opcode in _ON_ONE_PATH:
+            scope.cover([(opcode, fields)])
+        elif opcode == OpCode.MULTI:
+            paths = [its[0] for part, its in fields if part != OpCode.CHECK]
+            if not any(map(scope.has, paths)):
+                return all(map(scope.skips, paths))
+            scope.cover(fields)
+        elif (
+            opcode == OpCode.PLACE  # moves the zxid ahead, if it succeeds
+            or (opcode == Internal.SWEEP and fields[0] in self._ended)
+            or (opcode == Internal.COUNTED and not scope.skips(fields[0] + b"/"))
+        ):
+            scope.take_all()
+        return False
+
+    def _apply(self, operations: list[bytes], *, goes_on: bool) -> WriteOutcome:
+        machine, outcome = self._machine, WriteOutcome()
+        start = machine.origin(_NO_REPLICA)[0] + 1
+        bundles = [batch.encode_bundle(_NO_REPLICA, start, 1, operations)] if operations else []
+        machine.skip_to(self.zxid)
+        machine.apply(batch.encode_entry(self.time_ms, bundles), outcome, goes_on=goes_on)
+        self.zxid = machine.zxid
+        return outcome
+
+    def _note(self, outcome: WriteOutcome, write: Part, session: int, identities: bytes) -> None:
+        """Record what a write did."""
+        opcode, fields = write
+        events = outcome.events
+        if opcode == OpCode.SET_ACL and not outcome.error:
+            events = [(Action.ACL_SET, fields[0], b"")]
+        if not events:
+            return
+        if opcode in (Internal.EXPIRE, Internal.SWEEP):
+            session = fields[0]
+        author = None if opcode == Internal.REAP else Author.of(session, identities)
+        if opcode == OpCode.MULTI:
+            self._note_multi(events, fields, author)
+            return
+        for action, path, _acl in events[-1:] if opcode == OpCode.PLACE else events:
+            if opcode in _SESSION_ENDS and not self._scope.skips(path):
+                self._ended.add(session)
+            if self._is_recorded(path):
+                told = self._action_of(opcode, action, self.states.get(path))
+                self._record(path, told, self._stored(path), author)
+
+    def _action_of(self, opcode: int, heard: Action, before: ZnodeVersion | None) -> Action:
+        if before is None:
+            return Action.CREATED
+        if opcode == Internal.REAP:
+            return Action.TTL_OVER if before.kind == NodeKind.TTL else Action.EMPTIED
+        return _SESSION_ENDS.get(opcode, heard)
+
+    def _note_multi(
+        self, events: list[tuple[Action, bytes, bytes]], parts: list[Part], author: Author | None
+    ) -> None:
+        """A multi may write one znode several times; the store has only the last version."""
+        writes = [fields for opcode, fields in parts if opcode != OpCode.CHECK]
+        last = {path: number for number, (_action, path, _acl) in enumerate(events)}
+        for number, (action, path, acl) in enumerate(events):
+            if not self._is_recorded(path):
+                continue
+            before, after = self.states.get(path), None
+            if number == last[path]:
+                after = self._stored(path)
+            elif action != Action.DELETED:
+                version = 0 if before is None else next_version(before.version)
+                czxid, kind = (before.czxid, before.kind) if before else (self.zxid, 0)
+                data = writes[number][1][4:]
+                after = ZnodeVersion(data, version, czxid, self.zxid, self.time_ms, kind, acl)
+            self._record(path, action, after, author)
+
+    def _is_recorded(self, path: bytes) -> bool:
+        return path == self._path or path.startswith(self._below)
+
+    def _stored(self, path: bytes) -> ZnodeVersion | None:
+        record = self._store.get(path)
+        return None if record is None else ZnodeVersion.of(record)
+
+    def _record(
+        self, path: bytes, action: Action, after: ZnodeVersion | None, author: Author | None
+    ) -> None:
+        if not self._is_recorded(path):
+            return
+        before = self.states.pop(path, None)
+        if after is not None:
+            self.states[path] = after
+        self.changes.append(
+            ZnodeChange(path.decode(), action, self.time_ms, self.zxid, before, after, author)
+        )

@@ -1,0 +1,92 @@
+"""Writes that succeed only if their znodes are still as the user has seen them.
+
+A request can demand a version, but versions begin anew in a znode that was deleted and created
+again. So each transaction is preceded by a read of the znodes' zxids.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from coord.client import Acl, BadVersion, Client, NodeExists, NoNode, NotEmpty, Stat, Znode
+from coord.client.parallel import for_each
+from coord.client.znodes import writing
+from coord.frozen import frozen
+from coord.wire.frames import FRAME_BYTES_MAX
+
+TRANSACTION_EDITS_MAX: Final = 1000
+_PART_BYTES: Final = 64
+"""At least what a part of a multi takes beside its path, data and ACL, with the multi's frame."""
+
+
+class PublishError(Exception):
+    """Something cannot be written as it was asked for; one sentence."""
+
+
+class ChangedMeanwhile(PublishError):  # noqa: N818 - says what is wrong
+    """Somebody else has changed what was to be written."""
+
+
+@frozen
+class ZnodeEdit:
+    """One create, set or delete."""
+
+    path: str
+    before: Znode | None
+    """What the user has seen; None: no znode."""
+    after: bytes | None
+    """None deletes the znode."""
+    acl: Sequence[Acl] | None = None
+    """For a create; None permits everything to everybody."""
+
+    @property
+    def request_bytes(self) -> int:
+        """An upper bound of its size in a request."""
+        acl = sum(12 + len(f"{each.id.scheme}{each.id.id}".encode()) for each in self.acl or ())
+        return _PART_BYTES + len(self.path.encode()) + len(self.after or b"") + acl
+
+
+def transactions_of(edits: Sequence[ZnodeEdit], spare: int = 0) -> Iterator[Sequence[ZnodeEdit]]:
+    """Cut edits into as few transactions as possible; each request gets `spare` bytes more."""
+    first = size = 0
+    for number, edit in enumerate(edits):
+        size += edit.request_bytes + spare
+        if number > first and (size > FRAME_BYTES_MAX or number - first == TRANSACTION_EDITS_MAX):
+            yield edits[first:number]
+            first, size = number, edit.request_bytes + spare
+    if edits:
+        yield edits[first:]
+
+
+async def require_unchanged(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
+    """Raise ChangedMeanwhile unless each znode is as the user has seen it."""
+
+    async def compare(edit: ZnodeEdit) -> None:
+        now = await zk.exists(edit.path)
+        if (now and writing(now)) != (edit.before and writing(edit.before.stat)):
+            raise ChangedMeanwhile(f"somebody has changed {edit.path} meanwhile")
+
+    await zk.sync()
+    await for_each(compare, edits)
+
+
+async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
+    """Make all edits or none, in one transaction; raises ChangedMeanwhile and ZooKeeperError."""
+    await require_unchanged(zk, edits)
+    transaction = zk.transaction()
+    for edit in edits:
+        if edit.before is None:
+            transaction.create(edit.path, edit.after or b"", edit.acl)
+        elif edit.after is None:
+            transaction.delete(edit.path, edit.before.stat.version)
+        else:
+            transaction.set_data(edit.path, edit.after, edit.before.stat.version)
+    try:
+        results = await transaction.commit()
+    except (BadVersion, NodeExists, NoNode, NotEmpty) as error:
+        raise ChangedMeanwhile(f"somebody has changed a znode meanwhile: {error!r}") from error
+    for edit, result in zip(edits, results, strict=True):
+        if edit.before and isinstance(result, Stat) and result.czxid != edit.before.stat.czxid:
+            raise PublishError(
+                f"{edit.path} was deleted and created again between the last check and the write,"
+                " which has replaced its new data: see `coord history`"
+            )

@@ -1,0 +1,138 @@
+"""Plans and makes the changes that bring a folder into line with a subtree."""
+
+import secrets
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from coord.client.znodes import parent_of
+from coord.frozen import frozen
+from coord.publishing.edits import ChangedMeanwhile, PublishError
+from coord.publishing.folder import (
+    DATA_FILE,
+    LocalZnode,
+    file_name,
+    folded,
+    is_behind_link,
+    write_file,
+)
+from coord.publishing.subtree import UNREADABLE, LiveSubtree
+
+
+@frozen
+class FileEdit:
+    """What happens to the file or directory of one znode; None where there is none."""
+
+    before: LocalZnode | None
+    after: LocalZnode | None
+
+    @property
+    def file(self) -> Path:
+        """The file that it writes or removes; the directory, if that has no data."""
+        local = self.after or self.before
+        assert local is not None, "one side exists"
+        return local.place if local.data is None else local.file
+
+    @property
+    def overwritten(self) -> Path | None:
+        """The file whose contents it destroys, if any."""
+        before, after = self.before, self.after
+        is_kept = before is None or not before.data or (after and after.data == before.data)
+        return None if is_kept or before is None else before.file
+
+
+@frozen
+class FetchPlan:
+    """What `coord config fetch` would do."""
+
+    edits: list[FileEdit]
+    """Directories are made first and removed last."""
+    kept: list[str]
+    """The files that stay although their znodes do not exist."""
+
+
+def plan_fetch(
+    folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree, *, deletes: bool
+) -> FetchPlan:
+    """Compare a subtree with a folder; raises PublishError."""
+    for path, reason in live.left_alone.items():
+        if reason == UNREADABLE or path == live.root:
+            raise PublishError(f"{path} is {reason}")
+    if not live.znodes:
+        raise PublishError(f"{live.root} does not exist")
+    places = _places(folder, local, live)
+    parents = {live.root, *(parent_of(path) for path in live.znodes if path != live.root)}
+    edits, kept = [], []
+    for path, znode in live.znodes.items():
+        old = local.get(path)
+        is_directory = path in parents or (old is not None and old.is_directory)
+        has_file = znode.data or not is_directory or (old is not None and old.data is not None)
+        new = LocalZnode(places[path], is_directory, znode.data if has_file else None)
+        if new != old:
+            edits.append(FileEdit(old, new))
+    for path, old in reversed([*local.items()]):
+        if path not in live.znodes:
+            if deletes and path not in live.left_alone:
+                edits.append(FileEdit(old, None))
+            else:
+                kept.append(str(old.place))
+    return FetchPlan(_without_links(edits, folder, local.values()), sorted(kept))
+
+
+def _without_links(
+    edits: list[FileEdit], folder: Path, local: Iterable[LocalZnode]
+) -> list[FileEdit]:
+    """Leave out the edits of links; raise PublishError unless their targets get the same data."""
+    direct = [edit for edit in edits if not is_behind_link(edit.file, folder)]
+    old = {each.file: each.data for each in local if each.data is not None}
+    wanted = old | {edit.file: edit.after and edit.after.data for edit in edits}
+    written = {edit.file.resolve(): wanted[edit.file] for edit in direct}
+    for file, data in wanted.items():
+        if is_behind_link(file, folder) and written.get(file.resolve(), old.get(file)) != data:
+            raise PublishError(
+                f"{file} is behind a symbolic link, but its znode differs from that of the link's"
+                " target: replace the link with a copy"
+            )
+    return direct
+
+
+def _places(folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree) -> dict[str, Path]:
+    """Return where each znode lies: files keep their names, and new ones collide with none."""
+    places = {path: each.place for path, each in local.items()} | {live.root: folder}
+    taken: dict[Path, set[str]] = {}
+    for place in places.values():
+        taken.setdefault(place.parent, set()).add(folded(place.name))
+    for path in live.znodes:
+        if path not in places:
+            above = places[parent_of(path)]
+            names = taken.setdefault(above, set())
+            places[path] = above / file_name(path.rpartition("/")[2], names)
+            names.add(folded(places[path].name))
+    return places
+
+
+def carry_out(plan: FetchPlan) -> None:
+    """Write the files; raises ChangedMeanwhile before the first if one has changed, and OSError."""
+    for edit in plan.edits:
+        file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)
+        if (file.read_bytes() if file.is_file() else None) != seen:
+            raise ChangedMeanwhile(f"somebody has changed {file} meanwhile")
+    for edit in plan.edits:
+        if edit.after is not None:
+            _write(edit.after)
+        elif edit.before is not None:
+            edit.before.file.unlink(missing_ok=True)
+            with suppress(OSError):  # it was a file, or dotfiles are left in it
+                edit.before.place.rmdir()
+
+
+def _write(local: LocalZnode) -> None:
+    place = local.place
+    if local.is_directory and place.is_file():
+        aside = place.rename(place.with_name(f".coord-{secrets.token_hex(4)}"))
+        place.mkdir()
+        aside.rename(place / DATA_FILE)
+    elif local.is_directory:
+        place.mkdir(parents=True, exist_ok=True)
+    if local.data is not None:
+        write_file(local.file, local.data)

@@ -1,0 +1,157 @@
+"""A folder of files as a subtree of znodes.
+
+Rules
+
+1. A file is a znode, and its bytes are the data. A directory is a znode too; the data is in its
+   file `@data`. Without that file the directory says nothing about the data.
+2. Names that begin with a dot, as `.git`, are not part of the subtree.
+3. In a name `%XX` stands for a byte of the znode's name. Only a new file gets a name from here.
+4. A symbolic link is read if it stays inside the folder. Nothing is ever written through one.
+"""
+
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import unicodedata
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from coord.client.znodes import child_of
+from coord.frozen import frozen
+from coord.publishing.edits import PublishError
+from coord.state.paths import is_name
+
+DATA_FILE: Final = "@data"
+NAME_BYTES_MAX: Final = 255
+_UNSAFE: Final = re.compile(
+    r'[<>:"\\|?*]|%(?=[0-9a-f]{2})|^\.|[. ]$|^@(?=data$)'
+    r"|^(?=(?:con|prn|aux|nul|com\d|lpt\d)(?:\.|$)).",
+    re.IGNORECASE,
+)
+"""What Windows refuses in a name, and what the rules above give another meaning."""
+
+
+@frozen
+class LocalZnode:
+    """The file or directory that stands for a znode."""
+
+    place: Path
+    is_directory: bool
+    data: bytes | None
+    """None: a directory without a data file."""
+
+    @property
+    def file(self) -> Path:
+        """Where its data is, or would be."""
+        return self.place / DATA_FILE if self.is_directory else self.place
+
+
+def read_folder(folder: Path, root: str) -> dict[str, LocalZnode]:
+    """Return a folder's znodes by path, parents first; raises PublishError and OSError."""
+    found: dict[str, LocalZnode] = {}
+    top = folder.resolve()
+    waiting = [(root, folder)]
+    for path, place in waiting:
+        if path in found:
+            raise PublishError(f"{found[path].place} and {place} both stand for {path}")
+        if place != folder:
+            _require_readable(place, top)
+        if not place.is_dir():
+            found[path] = LocalZnode(place, is_directory=False, data=place.read_bytes())
+            continue
+        data = None
+        for inner in sorted(place.iterdir()):
+            if inner.name == DATA_FILE:
+                _require_readable(inner, top)
+                data = inner.read_bytes()
+            elif not inner.name.startswith("."):
+                waiting.append((child_of(path, _znode_name(inner)), inner))
+        found[path] = LocalZnode(place, is_directory=True, data=data)
+    return found
+
+
+def _require_readable(place: Path, top: Path) -> None:
+    if place.is_symlink():
+        target = Path(os.path.realpath(place))
+        if not target.is_relative_to(top) or ".git" in target.relative_to(top).parts:
+            raise PublishError(f"the link {place} leads out of the folder: copy its target in")
+        if any(target == above.resolve() for above in place.absolute().parents):
+            raise PublishError(f"the link {place} leads to a directory that contains it")
+    if not place.is_file() and not place.is_dir():
+        raise PublishError(f"{place} is neither a file nor a directory, nor a link to one")
+
+
+def _znode_name(place: Path) -> str:
+    name = unquote_to_bytes(os.fsencode(place.name))
+    if not is_name(name):
+        raise PublishError(
+            f"{place} cannot be a znode: names are UTF-8 without slashes, control characters and"
+            " emoji. In a file's name %XX stands for a byte; write %25 for a percent sign"
+        )
+    return name.decode()
+
+
+def file_name(name: str, taken: Collection[str]) -> str:
+    """Return a name for a znode's new file whose `folded` form is not taken."""
+    for count in range(len(name) + 1):
+        unsafe = {*range(count), *(each.start() for each in _UNSAFE.finditer(name))}
+        found = "".join(
+            "".join(f"%{byte:02X}" for byte in char.encode()) if at in unsafe else char
+            for at, char in enumerate(name)
+        )
+        if len(found.encode()) > NAME_BYTES_MAX:
+            break
+        if folded(found) not in taken:
+            return found
+    raise PublishError(f"the name {name} is too long for a file: {NAME_BYTES_MAX} bytes at most")
+
+
+def folded(name: str) -> str:
+    """Return a name as the file systems of macOS and Windows compare it."""
+    return unicodedata.normalize("NFD", name).casefold()
+
+
+def is_behind_link(file: Path, folder: Path) -> bool:
+    """Whether a file of a folder is a symbolic link, or is reached through one."""
+    return file.resolve() != folder.resolve() / file.relative_to(folder)
+
+
+def write_file(file: Path, data: bytes) -> None:
+    """Replace a file in one step, and keep its permissions."""
+    new = file.with_name(f".coord-{secrets.token_hex(4)}")
+    try:
+        new.touch(exist_ok=False)
+        if file.exists():
+            shutil.copymode(file, new)
+        new.write_bytes(data)
+        new.replace(file)
+    finally:
+        new.unlink(missing_ok=True)
+
+
+def uncommitted(folder: Path, files: Collection[Path]) -> list[Path]:
+    """Return the files whose contents git could not bring back; none outside a repository."""
+    top = folder.resolve()
+    if not files or not any((each / ".git").exists() for each in (top, *top.parents)):
+        return []
+    clean = {*_listed(folder, "ls-files")} - {
+        *_listed(folder, "diff", "--name-only", "--relative", "--no-renames"),
+        *_listed(folder, "diff", "--name-only", "--relative", "--no-renames", "--cached"),
+    }
+    return [file for file in files if file not in clean]
+
+
+def _listed(folder: Path, *arguments: str) -> Iterator[Path]:
+    command = ["git", "-C", str(folder), *arguments, "-z"]
+    try:
+        done = subprocess.run(command, capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        said = os.fsdecode(getattr(error, "stderr", b"")).partition("\n")[0] or error
+        raise PublishError(
+            f"git cannot tell which files are committed ({said}); --force overwrites them anyway"
+        ) from error
+    return (folder / os.fsdecode(name) for name in done.stdout.split(b"\0"))

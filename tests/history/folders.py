@@ -1,0 +1,34 @@
+"""A follower's folder, written by a script of `tests.operations.shell`."""
+
+from coord.history.changes import ZnodeChange
+from coord.history.reading import read_history
+from tests.storage.test_archive import Followed
+
+
+class FollowedNight(Followed):
+    def __init__(self, path, script="create /app 0"):
+        super().__init__(path)
+        self.folder = self.archive.folder
+        self.replica.run(script)
+        self.back_up()
+        self.archive.go_on_after_newest()
+
+    def run(self, script):
+        answer = self.replica.run(script)
+        self.add_log()
+        return answer
+
+    def changes(self, path, **options):
+        events = read_history(self.folder, path, **options).events
+        return [each for each in events if isinstance(each, ZnodeChange)]
+
+    def told(self, path, **options):
+        """Each change as `action version data`."""
+        return [
+            f"{c.action} {c.after.version} {c.after.data.decode()}" if c.after else str(c.action)
+            for c in self.changes(path, **options)
+        ]
+
+    def close(self):
+        self.archive.close()
+        self.replica.storage.close()

@@ -1,0 +1,126 @@
+"""Skipping writes changes nothing: the history is what the replica itself went through."""
+
+import random
+
+import pytest
+
+from coord import jute
+from coord.history import recorder
+from coord.history.changes import ZnodeVersion
+from coord.operations.machine import StateMachine
+from coord.operations.sessions import Internal, SweepRequest
+from coord.operations.slices import BUDGET, Budget, descend
+from coord.wire.numbers import OpCode
+from coord.wire.records import StatRecord
+from coord.wire.requests import PlaceRequest
+from tests.history.folders import FollowedNight
+from tests.operations.shell import OPEN
+
+PATHS = ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a", "/a/a/b", "/a/n0000000002", "/b/a/c"]
+LIMITS = ["countHardLimit=3", "byteHardLimit=9", "count=1"]
+
+
+def write(chance):
+    path, data = chance.choice(PATHS), chance.randrange(1000)
+    version = chance.choice([-1, -1, -1, 0, 1])
+    return chance.choice(
+        [
+            *[f"create {path} {data}"] * 3,
+            *[f"set {path} {data} {version}"] * 3,
+            *[f"delete {path} {version}"] * 2,
+            f"create:1 {path} {data}",
+            f"create:{chance.choice('23')} /a/n {data}",
+            f"container {path} {data}",
+            f"ttl:5 {path} 3 {data}",
+        ]
+    )
+
+
+def command(chance):
+    path, quota = chance.choice(PATHS), f"/zookeeper/quota{chance.choice(PATHS[:3])}"
+    parts = [write(chance), chance.choice([write(chance), f"check {path} {chance.randrange(2)}"])]
+    rare = [
+        *("reap", "wait 2", "close", "expire 1", "login ann"),
+        f"setacl {path} {chance.choice([':31', 'sasl:ann:31,:17'])}",
+        f"create {quota}; create {quota}/zookeeper_limits {chance.choice(LIMITS)};"
+        f" create {quota}/zookeeper_stats x",
+    ]
+    return chance.choices(
+        [write(chance), "multi " + " + ".join(parts), chance.choice(rare)], [6, 2, 2]
+    )[0]
+
+
+def states_in(store):
+    return {path.decode(): ZnodeVersion.of(record) for path, record in descend(store, b"/")}
+
+
+class VersionWitness:
+    """Notes each znode's state after each write, from the replica's own store."""
+
+    def __init__(self, machine):
+        self.machine, self.apply = machine, machine.apply
+        self.states = states_in(machine.store)
+        self.seen = {}
+        machine.apply = self.watch
+
+    def watch(self, payload, audience):
+        self.apply(payload, audience)
+        before, self.states = self.states, states_in(self.machine.store)
+        for path in before | self.states:
+            if before.get(path) != self.states.get(path):
+                self.seen[self.machine.zxid, path] = self.states.get(path)
+
+
+def live_through(night, chance, count):
+    shell, server = night.replica, night.replica.server
+    for _ in range(count):
+        number, words = chance.randint(1, 3), command(chance)
+        shell.run(f"{number}: {words}")
+        if words in ("close", "expire 1"):
+            shell.connections[number] = server.connect()
+        if server.machine.ending and chance.random() < 0.3:
+            server.internal(Internal.SWEEP, SweepRequest(next(iter(server.machine.ending))))
+
+
+def require_same(night, witness):
+    for path, is_recursive in [*((each, False) for each in PATHS), ("/a/a", True), ("/b", True)]:
+        told, first = {}, {}
+        for each in night.changes(path, is_recursive=is_recursive):
+            if each.action != "found in a backup":
+                first.setdefault((each.zxid, each.path), each.before)
+                told[each.zxid, each.path] = each.after
+        below = (f"{path}/",) if is_recursive else ()
+        assert {key: state for key, state in told.items() if state != first[key]} == {
+            key: state
+            for key, state in witness.seen.items()
+            if key[1] == path or key[1].startswith(below)
+        }
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, seed):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    budget = Budget(1, 1, 2000) if seed % 2 else BUDGET  # sessions end in slices
+    monkeypatch.setattr(recorder, "BUDGET", budget)
+    chance, night = random.Random(seed), FollowedNight(tmp_path, "create /a; create /b")
+    logged = night.replica.server.machine
+    logged._machine = StateMachine(logged.store, budget=budget)
+    witness = VersionWitness(logged)
+    live_through(night, chance, chance.choice([30, 80, 200]))
+    while logged.ending:
+        night.replica.server.internal(Internal.SWEEP, SweepRequest(next(iter(logged.ending))))
+    night.add_log()
+    require_same(night, witness)
+    night.close()
+
+
+def test_a_migration_moves_the_zxids_ahead(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    night = FollowedNight(tmp_path)
+    night.run("auth digest super:test")
+    stat = jute.encode(StatRecord(900, 950, 1, 2, 7, 0, 0, 0, 1, 0, 900))
+    night.replica.connection(1).ask(OpCode.PLACE, PlaceRequest("/new", b"p", OPEN, stat, 0, 0))
+    night.run("set /app a")
+    assert night.told("/new") == ["created 7 p"]
+    assert night.changes("/app")[-1].zxid == 951
+    night.close()

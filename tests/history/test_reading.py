@@ -1,0 +1,215 @@
+"""The history of a znode, as the folder of a follower tells it."""
+
+import gzip
+import json
+
+import pytest
+
+from coord import jute
+from coord.history.audit_log import with_audit
+from coord.history.changes import Author, Gap
+from coord.history.reading import NoSuchVersion, read_history
+from coord.history.scope import ReplayScope
+from coord.operations import batch
+from coord.operations.context import SILENCE
+from coord.storage.archive import ArchiveError
+from coord.storage.replay import WantedState
+from coord.wire.numbers import OpCode
+from coord.wire.requests import SetDataRequest
+from tests.history.folders import FollowedNight
+from tests.operations.server import TIME_MS
+
+FIRST = "found in a backup 0 0"
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    made = FollowedNight(tmp_path)
+    yield made
+    made.close()
+
+
+QUOTA = (
+    "create /zookeeper/quota/app; create /zookeeper/quota/app/zookeeper_limits countHardLimit=2;"
+    " create /zookeeper/quota/app/zookeeper_stats count=0,bytes=0"
+)
+CASES = {
+    "a write that failed is no version": (
+        "set /app a 7; set /app b 0; create /app c; setacl /app :1; set /app d",
+        "/app",
+        [FIRST, "set 1 b", "ACL set 1 b"],
+    ),
+    "versions begin anew": (
+        "set /app a; delete /app; create /app b; set /app c",
+        "/app",
+        [FIRST, "set 1 a", "deleted", "created 0 b", "set 1 c"],
+    ),
+    "a child keeps it from being deleted": ("create /app/x; delete /app", "/app", [FIRST]),
+    "a multi depends on other znodes": (
+        "create /l; set /l x; multi check /l 0 + set /app a; multi check /l 1 + set /app b",
+        "/app",
+        [FIRST, "set 1 b"],
+    ),
+    "each part of a multi is a version": (
+        "multi set /app a + check /app 1 + set /app b + delete /app + create /app c + set /app d",
+        "/app",
+        [FIRST, "set 1 a", "set 2 b", "deleted", "created 0 c", "set 1 d"],
+    ),
+    "a sequence number counts the siblings": (
+        "create /app/x; create:2 /app/n- a; create:2 /app/n- b",
+        "/app/n-0000000002",
+        ["created 0 b"],
+    ),
+    "sessions end": (
+        "2: create:1 /e a; 2: close; 3: create:1 /e b; 3: expire 1",
+        "/e",
+        [
+            *("created 0 a", "deleted: its session was closed"),
+            *("created 0 b", "deleted: its session expired"),
+        ],
+    ),
+    "an overtaken connection writes no more": ("takeover; set /app a", "/app", [FIRST]),
+    "time is over": (
+        "ttl:5 /t 10 a; wait 11; reap; container /t b; create /t/x; reap; delete /t/x; reap",
+        "/t",
+        [
+            *("created 0 a", "deleted: its time to live was over"),
+            *("created 0 b", "deleted: the container was empty"),
+        ],
+    ),
+    "a hard quota counts the siblings": (
+        f"{QUOTA}; create /app/x; create /app/c a; delete /app/x; create /app/c b",
+        "/app/c",
+        ["created 0 b"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("script", "path", "told"), CASES.values(), ids=CASES)
+def test_it_tells_what_happened(night, script, path, told):
+    night.run(script)
+    assert night.told(path) == told
+
+
+def test_a_write_that_was_sent_twice_or_too_early_counts_once(night):
+    server, client = night.replica.server, night.replica.connection(1)
+    a, b, c = (
+        client.operation(OpCode.SET_DATA, jute.encode(SetDataRequest("/app", value, -1)))
+        for value in (b"a", b"b", b"c")
+    )
+    for start, first, writes in (
+        (2, 1, [a]),
+        (2, 3, [c]),
+        (2, 1, [a, b]),
+        (1, 1, [c]),
+        (2, 2, [b]),
+    ):
+        bundle = batch.encode_bundle(2, start, first, writes)
+        server.machine.apply(batch.encode_entry(server.time_ms, [bundle]), SILENCE)
+    night.add_log()
+    assert night.told("/app") == [FIRST, "set 1 a", "set 2 b"]
+    assert night.changes("/app")[-1].zxid == server.machine.zxid
+
+
+def test_a_change_of_members_takes_a_zxid(night):
+    night.run("create /other; wait 5; set /other x")
+    night.replica.server.machine.change((1, 2))
+    night.run("set /app a")
+    zxid = night.replica.server.machine.zxid
+    assert night.changes("/app")[-1].zxid == zxid
+    last = night.changes("/zookeeper/config")[-1]
+    assert (last.zxid, last.after.mtime_ms) == (zxid - 1, TIME_MS + 5)
+
+
+def test_it_names_who_wrote_and_no_hash(night, tmp_path):
+    night.run("auth digest ann:secret; set /app a; 2: login bob; 2: setacl /app digest:bob:HASH:3")
+    _, by_ann, by_bob = night.changes("/app")
+    assert by_ann.author == Author(1, ("digest:ann",), "127.0.0.1")
+    assert by_bob.after.shown_acl == ["digest:bob:rw"]
+    assert "HASH" not in repr(by_bob)
+    told = {"zxid": hex(by_ann.zxid), "session": "0x1", "users": ["x509:a"], "address": "h:7"}
+    lines = [{"audit": told}, {"audit": told | {"session": "0x9", "address": "other"}}]
+    log = tmp_path / "coord.log.gz"
+    text = "".join(f"Jan 1 host coord: {json.dumps(each)}\n" for each in lines) + '{"audit": {"z'
+    log.write_bytes(gzip.compress(text.encode()))
+    audited = with_audit(read_history(night.folder, "/app"), [log]).events
+    assert [each.author for each in audited[-2:]] == [Author(1, ("x509:a",), "h:7"), by_bob.author]
+
+
+def test_later_backups_are_passed_and_a_gap_is_told(night):
+    night.run("wait 1000; set /app a; create /app/gone")
+    night.back_up()
+    night.run("wait 1000; set /app b")
+    night.replica.run("wait 1000; set /app c; set /app d; delete /app/gone; wait 1000")
+    night.back_up()
+    night.archive.go_on_after_newest()
+    night.run("set /app e")
+    assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "found in a backup 4 d", "set 5 e"]
+    assert night.told("/app/gone") == ["created 0 x", "missing in a backup"]
+    gaps = [each for each in read_history(night.folder, "/app").events if isinstance(each, Gap)]
+    assert gaps == [
+        Gap(None, TIME_MS, "the folder begins with this backup"),
+        Gap(TIME_MS + 2000, TIME_MS + 4000, "the follower was away"),
+    ]
+
+
+def test_damage_is_a_gap_and_an_unfinished_write_is_none(night):
+    night.run("set /app aaaa; set /app bbbb; set /app cccc")
+    log = max(night.folder.glob("*.log"))
+    whole = log.read_bytes()
+    log.write_bytes(whole[:-3])
+    assert read_history(night.folder, "/app").events[-1].after.data == b"bbbb"
+    log.write_bytes(whole.replace(b"bbbb", b"BBBB"))
+    *_, last, gap = read_history(night.folder, "/app").events
+    assert (last.after.data, gap.until_ms) == (b"aaaa", None)
+    assert "is damaged at byte" in gap.reason
+
+
+def test_a_damaged_backup_is_passed_over(night):
+    night.run("set /app a")
+    night.back_up()
+    night.run("set /app b")
+    first, second = sorted(night.folder.glob("*.backup"))
+    first.write_bytes(first.read_bytes()[:-9])
+    assert night.told("/app") == ["found in a backup 1 a", "set 2 b"]
+    assert first.name in read_history(night.folder, "/app").events[0].reason
+    second.unlink()
+    with pytest.raises(ArchiveError):
+        night.told("/app")
+
+
+def test_both_bounds_are_included(night):
+    for value in "abcd":
+        night.run(f"wait 1000; set /app {value}")
+        night.back_up()
+    _, _, b, c, _ = night.changes("/app")
+    for since, until in (
+        (WantedState(time_ms=b.time_ms), WantedState(time_ms=c.time_ms)),
+        (WantedState(b.zxid), WantedState(c.zxid)),
+    ):
+        assert night.changes("/app", since=since, until=until) == [b, c]
+        assert read_history(night.folder, "/app", until=until).latest.data == b"d"
+
+
+def test_a_version_of_several_lives_is_named_by_its_zxid(night):
+    night.run("set /app a; set /app b; delete /app; create /app c; set /app d")
+    history = read_history(night.folder, "/app")
+    assert history.version(2).data == b"b"
+    assert history.version(zxid=night.changes("/app")[1].zxid).data == b"a"
+    for number, why in ((1, "more than once"), (3, "no version 3")):
+        with pytest.raises(NoSuchVersion, match=why):
+            history.version(number)
+
+
+def test_below_means_below_the_slash(night):
+    night.run("create /app/a; create /apple; create /app/a/b")
+    paths = [each.path for each in night.changes("/app", is_recursive=True)]
+    assert paths == ["/app", "/app/a", "/app/a/b"]
+
+
+def test_writes_beside_and_below_a_znode_are_skipped():
+    scope = ReplayScope(b"/app/config", is_recursive=False)
+    assert all(map(scope.skips, (b"/load/1", b"/app/jobs", b"/app/config/x", b"/app/config2")))
+    scope.cover([(OpCode.SET_DATA, [b"/app/config", b"", -1])])
+    assert (scope.is_stale, scope.is_whole) == (False, False)

@@ -1,0 +1,242 @@
+"""A folder and a subtree are brought into line, both ways."""
+
+import os
+
+import pytest
+
+from coord.client import Acl, Id, Permission
+from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
+from coord.publishing.edits import (
+    ChangedMeanwhile,
+    PublishError,
+    ZnodeEdit,
+    commit,
+    transactions_of,
+)
+from coord.publishing.fetching import carry_out, plan_fetch
+from coord.publishing.folder import folded, read_folder, uncommitted
+from coord.publishing.subtree import read_subtree
+from coord.wire.numbers import OpCode
+from tests.client.conftest import fake
+from tests.ensemble.commands import committed, run
+
+__all__ = ["fake"]
+
+ODD = [
+    *(
+        ".git",
+        "@data",
+        "@Data",
+        "Db",
+        "db",
+        "DB",
+        "a:b",
+        "%41",
+        "100%",
+        "nul",
+        "Con.txt",
+        "x.",
+        " ",
+    ),
+    *("\u00e9", "e\u0301", "<script>", "=1+1", "a\\b", "-rf", "..."),
+]
+DATA = [b"", b"\xff\0", b"\xef\xbb\xbfa\r\nb\r\n", b"no line end", "x".encode("utf-16")]
+
+
+@pytest.fixture
+async def zk(fake):
+    async with fake.connect() as client:
+        yield client
+
+
+def write(folder, files):
+    for name, data in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
+
+
+def files_in(folder):
+    return {str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file()}
+
+
+async def data_below(zk, root):
+    found = (await read_subtree(zk, root)).znodes
+    return {path.removeprefix(root): each.data for path, each in found.items()}
+
+
+async def planned(zk, folder, root="/app", deletes=False):
+    local = read_folder(folder, root)
+    plan = plan_apply(local, await read_subtree(zk, root), deletes=deletes)
+    require_publishable(plan, local, checks_json=True)
+    return await with_acls(zk, await with_parents(zk, plan, root), None)
+
+
+async def apply(zk, folder, root="/app", deletes=False):
+    plan = await planned(zk, folder, root, deletes)
+    for some in transactions_of(plan.edits):
+        await commit(zk, some)
+    return plan
+
+
+async def fetch(zk, folder, root="/app", deletes=False):
+    local = read_folder(folder, root)
+    plan = plan_fetch(folder, local, await read_subtree(zk, root), deletes=deletes)
+    carry_out(plan)
+    return plan
+
+
+async def test_any_names_and_data_go_to_files_and_back(zk, tmp_path):
+    await zk.create("/app", b"of the root")
+    for number, name in enumerate(ODD):
+        await zk.create(f"/app/{name}", DATA[number % len(DATA)])
+        if number % 2:
+            await zk.create(f"/app/{name}/{name}", name.encode())
+    await fetch(zk, tmp_path)
+    names = [each.name for each in tmp_path.iterdir()]
+    assert len({*map(folded, names)}) == len(ODD) + 1
+    assert {"%2Egit", "%40Data", "a%3Ab", "%2541", "100%", "%6Eul", "x%2E"} < {*names}
+    await apply(zk, tmp_path, "/copy/of/app")
+    assert await data_below(zk, "/copy/of/app") == await data_below(zk, "/app")
+    assert (await apply(zk, tmp_path)).edits == (await fetch(zk, tmp_path)).edits == []
+
+
+async def test_files_keep_their_names_and_modes_and_become_directories(zk, tmp_path):
+    write(tmp_path, {"a:b": b"1", "Db": b"2", "leaf": b"3", ".git/config": b"4"})
+    (tmp_path / "a:b").chmod(0o700)
+    await apply(zk, tmp_path)
+    await zk.put_many({"/app/a:b": b"5", "/app/db": b"6", "/app/leaf/child": b"7"})
+    await fetch(zk, tmp_path, deletes=True)
+    assert files_in(tmp_path) == {
+        "a:b": b"5",
+        "Db": b"2",
+        "%64b": b"6",
+        ".git/config": b"4",
+        "leaf/@data": b"3",
+        "leaf/child": b"7",
+    }
+    assert (tmp_path / "a:b").stat().st_mode & 0o777 == 0o700
+
+
+async def test_nothing_is_deleted_unless_asked_and_never_what_is_ephemeral(zk, tmp_path):
+    await zk.put_many({"/app": b"root", "/app/old/deep": b"1", "/app/live/old": b"2"})
+    await zk.create("/app/live/worker", ephemeral=True)
+    assert (await apply(zk, tmp_path)).edits == []
+    await apply(zk, tmp_path, deletes=True)
+    assert await data_below(zk, "/app") == {"": b"", "/live": b""}
+    write(tmp_path, {"mine/x": b"3"})
+    await fetch(zk, tmp_path)
+    assert files_in(tmp_path) == {"mine/x": b"3", "live": b""}
+    await fetch(zk, tmp_path, deletes=True)
+    assert os.listdir(tmp_path) == ["live"]
+    (tmp_path / "live").unlink()
+    write(tmp_path, {"live/worker": b""})
+    with pytest.raises(PublishError, match="ephemeral"):
+        await apply(zk, tmp_path)
+
+
+async def test_the_root_is_without_zookeeper(zk, tmp_path):
+    await zk.create("/a")
+    await fetch(zk, tmp_path, "/")
+    assert files_in(tmp_path) == {"a": b""}
+    assert (await apply(zk, tmp_path, "/", deletes=True)).edits == []
+
+
+async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
+    await zk.add_auth("digest", "ann:secret")
+    await zk.create("/app", acl=[Acl(Permission.ALL, Id("auth", ""))])
+    write(tmp_path, {"db/password": b"x"})
+    await apply(zk, tmp_path)
+    assert (await zk.get_acls("/app/db/password"))[0] == (await zk.get_acls("/app"))[0]
+    async with fake.connect() as stranger:
+        with pytest.raises(PublishError, match="not readable"):
+            await fetch(stranger, tmp_path, "/", deletes=True)
+
+
+@pytest.mark.parametrize("meanwhile", ["set", "create again", "delete", "create"])
+async def test_a_change_meanwhile_stops_all(zk, tmp_path, meanwhile):
+    await zk.put("/app/a", b"old")
+    write(tmp_path, {"a": b"1", "b": b"2", "c": b"3"})
+    plan = await planned(zk, tmp_path)
+    if meanwhile in ("delete", "create again"):
+        await zk.delete("/app/a")
+    if meanwhile != "delete":
+        await zk.put("/app/b" if meanwhile == "create" else "/app/a", b"old")
+    before = await data_below(zk, "/app")
+    with pytest.raises(ChangedMeanwhile):
+        await commit(zk, plan.edits)
+    assert await data_below(zk, "/app") == before
+    assert (await planned(zk, tmp_path)).fingerprint != plan.fingerprint
+
+
+async def test_a_change_after_the_last_check_is_noticed(fake, zk):
+    await zk.create("/a", b"old")
+    edit = ZnodeEdit("/a", await zk.get("/a"), b"new")
+    fake.before(OpCode.MULTI, lambda: fake.tree.put("/a", b"theirs"))
+    with pytest.raises(ChangedMeanwhile):
+        await commit(zk, [edit])
+
+
+async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
+    write(tmp_path, {name: bytes(400_000) for name in "abc"})
+    assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 1]
+    assert [*map(len, transactions_of([ZnodeEdit("/a", None, b"")] * 2001))] == [1000, 1000, 1]
+
+
+@pytest.mark.parametrize(
+    ("files", "why"),
+    [
+        ({"a.json": b'{"a": 1,}'}, "no JSON"),
+        ({"a": bytes(1 << 20)}, "1 MiB"),
+        ({"a%2Fb": b""}, "cannot be a znode"),
+        ({"A": b"", "%41": b""}, "both stand for"),
+    ],
+)
+async def test_a_file_that_cannot_be_published_is_named(zk, tmp_path, files, why):
+    write(tmp_path, files)
+    with pytest.raises(PublishError, match=why):
+        await planned(zk, tmp_path)
+
+
+@pytest.mark.parametrize("target", ["../outside", ".", "link", "nowhere", ".git/config"])
+def test_a_link_must_lead_to_a_file_of_the_folder(tmp_path, target):
+    write(tmp_path, {"outside": b"", "in/.git/config": b""})
+    (tmp_path / "in/link").symlink_to(target)
+    with pytest.raises(PublishError, match="link"):
+        read_folder(tmp_path / "in", "/app")
+
+
+async def test_a_link_is_read_and_never_written_through(zk, tmp_path):
+    write(tmp_path, {"a": b"1"})
+    (tmp_path / "link").symlink_to("a")
+    await apply(zk, tmp_path)
+    for one in ("/app/a", "/app/link"):
+        await zk.put_many({"/app/a": b"1", "/app/link": b"1", one: b"2"})
+        with pytest.raises(PublishError, match="symbolic link"):
+            await fetch(zk, tmp_path)
+    await zk.set("/app/a", b"2")
+    await fetch(zk, tmp_path)
+    assert (tmp_path / "link").is_symlink()
+    assert files_in(tmp_path) == {"a": b"2", "link": b"2"}
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+async def test_a_file_that_is_saved_meanwhile_stays(zk, tmp_path, name):
+    await zk.put_many({"/app/a": b"1", "/app/b": b"2"})
+    write(tmp_path, {"a": b"0"})
+    live = await read_subtree(zk, "/app")
+    plan = plan_fetch(tmp_path, read_folder(tmp_path, "/app"), live, deletes=False)
+    write(tmp_path, {name: b"mine"})
+    with pytest.raises(ChangedMeanwhile):
+        carry_out(plan)
+    assert files_in(tmp_path) == {"a": b"0", name: b"mine"}
+
+
+def test_git_tells_what_it_cannot_bring_back(tmp_path):
+    folder = tmp_path / "conf"
+    write(folder, {"cl\u00e9an": b"", "edited": b"", "staged": b"", ".gitignore": b"ignored"})
+    assert uncommitted(folder, [folder / "edited"]) == []
+    committed(tmp_path)
+    write(folder, dict.fromkeys(("edited", "staged", "new", "ignored"), b"x"))
+    run("git", "add", "staged", folder=folder)
+    found = uncommitted(folder, sorted(folder.iterdir()))
+    assert [each.name for each in found] == ["edited", "ignored", "new", "staged"]
