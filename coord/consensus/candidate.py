@@ -1,22 +1,21 @@
-"""Elections: the pre-vote, and the candidate that asks for promises and fetches the best history.
+"""Elections: the pre-vote, and the candidate, which collects promises and picks the best history.
 
-Rules:
+A *history* is a replica's log together with its current epoch: the epoch of the last leader whose
+log it has adopted.
 
-C1. The candidate's own promise is durable before it asks, and the epoch is above all it has
-    promised; so no epoch is used twice, not even across a restart.
-C2. It leads only with promises of an election quorum of each configuration in force, counted by
-    `checks.promise_suffices`. Which are in force is told by the history that it leads with, not by
-    the one that it had: if that names others, they are asked, too.
-C3. Its initial history is the one with the greatest (current epoch, last index) of those who
-    promised: never compared by the epoch of the last entry. If another's is greater it is fetched,
-    and stored in one transaction with the new current epoch.
-C4. The promise of one that owes entries (`repair`) shuts out older leaders like any other, but it
-    is no witness. So either the best history of the others is not less than the lost one was, or
-    they are so many that nothing was committed without one of them: `checks.discard_suffices`.
-C5. To found an ensemble, all voters promise, and all of them are empty. A single voter asks nobody:
-    so it looks for the other members first, and does not where one of them belongs to an ensemble.
-C6. Where replicas have voted without a leader, what these promises force follows the best history:
-    see `windows`, W6.
+C1. The candidate takes an epoch above all that it has promised, and stores its own promise before
+    it asks for others. So no epoch is used twice, not even across a restart.
+C2. The candidate needs the promises of an election quorum of each configuration in force. The best
+    history tells which configurations those are, and the candidate's own log does not. If that
+    history names other voters, the candidate asks them too.
+C3. The best history has the greatest (current epoch, last index) among the promises. The epoch of
+    the last entry plays no part. The candidate fetches that history if another voter has it.
+C4. A voter that owes entries (`repair`) can promise, but its shortened log proves nothing. The
+    candidate leads only if the best history ranks at least as high as the lost one did, or if the
+    voters with whole logs meet every replication quorum (`checks.discard_suffices`).
+C5. To found an ensemble, all voters must promise and all their logs must be empty. A single voter
+    first looks for the other members, and founds nothing if one of them belongs to an ensemble.
+C6. Fast path only: the entries that the promisers' votes force follow the best history (W6).
 """
 
 from typing import ClassVar, Final
@@ -41,15 +40,14 @@ from coord.consensus.messages import (
 from coord.consensus.role import Change, Follow, Lead, NodeState, Role, RoleName
 
 NONCE_MAX: Final = (1 << 62) - 1
-"""Nonces are drawn below this, so that a reply to an earlier life's poll does not fit."""
+"""Nonces are random up to this number, so a reply from before a restart matches no pre-vote."""
 
 
 class PreVoteRound:
     """One pre-vote, which asks whether an election quorum would promise an epoch.
 
-    It changes nothing anywhere, so a replica that cannot win does no harm by asking: the epoch
-    rises, and a leader falls, only after an election quorum has said yes. A replica says no while
-    it hears a leader, except when that very leader asked for the succession.
+    A pre-vote changes no state, so a replica that cannot win never raises the epoch or deposes a
+    leader. A voter says no while it hears a leader, unless that leader has asked for a successor.
     """
 
     def __init__(self, node: NodeState, succeeds: int) -> None:
@@ -83,12 +81,12 @@ class PreVoteRound:
 
     @property
     def is_won(self) -> bool:
-        """Enough have granted to stand."""
+        """Whether enough voters have granted for this replica to become a candidate."""
         return checks.pre_vote_suffices(self._node.membership, self._granted)
 
 
 class CandidateRole(Role):
-    """A replica that stands in an epoch of its own."""
+    """A replica that asks for promises in an epoch of its own."""
 
     name: ClassVar[RoleName] = RoleName.CANDIDATE
 
@@ -99,11 +97,10 @@ class CandidateRole(Role):
         self._promises: dict[int, Promise] = {}
         self._has_own_promise = False
         self._source = node.settings.id
-        """Whose history is the best so far, and is here or being fetched."""
+        """The replica with the best history so far."""
         self._history: PartialHistory | None = None
         self._is_fetching = False
         self._voters = node.membership.other_voters
-        """Who is asked."""
         self._schedule()
         self._prepare = Prepare(
             ensemble=node.membership.ensemble,
@@ -128,14 +125,14 @@ class CandidateRole(Role):
                 return None
 
     def stored(self) -> Change | None:
-        """Count our own promise once it is durable (C1)."""
+        """Count the candidate's own promise once it is durable (C1)."""
         if self._has_own_promise or self._node.journal.durable.promised != self.epoch:
             return None
         self._has_own_promise = True
         return self._evaluate()
 
     def tick(self) -> Change | None:
-        """Ask again those who are silent; give up after the time of an election."""
+        """Ask the silent voters again; give up after the election timeout."""
         if self._node.now_ms < self.deadline_ms:
             return None
         if self._node.now_ms >= self._give_up_ms:
@@ -153,13 +150,13 @@ class CandidateRole(Role):
         self._ask_again(peer)
 
     def disconnected(self, peer: int) -> Change | None:
-        """Give up when the one whose history we need is gone."""
+        """Give up if the connection to the voter with the best history is gone."""
         if self._is_fetching and peer == self._source:
             return self._give_up()
         return None
 
     def forgive_pause(self) -> None:
-        """Read the inbox before giving up."""
+        """Allow two heartbeat intervals for the messages that arrived during the pause."""
         self._give_up_ms = max(
             self._give_up_ms, self._node.now_ms + 2 * self._node.settings.heartbeat_ms
         )
@@ -185,7 +182,7 @@ class CandidateRole(Role):
         return self._evaluate()
 
     def _evaluate(self) -> Change | None:
-        """Lead, or fetch first, once the promises suffice (C2, C3, C4)."""
+        """Once the promises suffice, fetch the best history or lead with it (C2, C3, C4)."""
         if self._is_fetching or not self._has_own_promise:
             return None
         node, promises = self._node, dict(sorted(self._promises.items()))
@@ -212,7 +209,7 @@ class CandidateRole(Role):
     def _lead(
         self, membership: Membership, epoch: int, promises: dict[int, Promise], committed: int
     ) -> Lead | None:
-        """Lead with the best history, which is of this epoch; None: more promises are needed."""
+        """Lead with the best history, whose current epoch is `epoch`; None: wait for promises."""
         journal = self._node.journal
         best = self._history or PartialHistory(journal.log.end)
         if membership.system.replicates_fast is None:
@@ -224,7 +221,7 @@ class CandidateRole(Role):
         return Lead(best.entries + forced, best.tip.index + len(forced), promises, committed)
 
     def _is_elected(self, membership: Membership) -> bool:
-        """Whether these promises would do, if this membership were in force (C2, C4)."""
+        """Tell whether the promises would suffice under this membership (C2, C4)."""
         promisers = {self._node.disk}
         witnesses = {self._node.disk}
         lost, highest = (0, 0), self._node.journal.rank
@@ -240,7 +237,7 @@ class CandidateRole(Role):
         return lost <= highest or checks.discard_suffices(membership, witnesses)
 
     def _known_as_committed(self) -> int:
-        """Up to where the best history is committed, by those who have promised and share it."""
+        """Return the highest commit index among the promisers that share the best history."""
         journal = self._node.journal
         known = [journal.commit_index]
         if self._history is not None:
@@ -251,13 +248,13 @@ class CandidateRole(Role):
         return max(known)
 
     def _in_force(self, committed: int) -> tuple[Configuration, ...]:
-        """What is in force in the best history."""
+        """Return the configurations in force in the best history."""
         journal = self._node.journal
         best = self._history or PartialHistory(journal.log.end)
         return journal.configurations.in_force_after(best.start.index, best.entries, committed)
 
     def _ask_also(self, membership: Membership) -> None:
-        """Ask those whom only the best history names (C2)."""
+        """Ask the voters that only the best history names (C2)."""
         for peer in membership.other_voters:
             if peer not in self._voters:
                 self._node.outbox.send(peer, self._prepare)
@@ -274,8 +271,8 @@ class CandidateRole(Role):
             return None
         journal, before = self._node.journal, message.before
         has_all = before.index == message.last_index and journal.log.holds(before)
-        if not message.entries and not has_all:  # its log begins behind ours
-            return self._yield()
+        if not message.entries and not has_all:  # the voter has trimmed the entries needed
+            return self._make_way()
         if self._history is None:
             if not journal.log.holds(before):
                 return None
@@ -286,31 +283,31 @@ class CandidateRole(Role):
             self._is_fetching = False
             return self._evaluate()
         is_long = self._history.size > self._node.settings.limits.history
-        if is_long and not self._was_called(sender):
-            return self._yield()
+        if is_long and not self._was_asked(sender):
+            return self._make_way()
         if self._history.tip.index > reached:
             self._fetch()
         return None
 
-    def _yield(self) -> Follow:
-        """Let another stand whose history is too far from ours to be fetched.
+    def _make_way(self) -> Follow:
+        """Ask a voter with a better history to stand, because that history cannot be fetched.
 
-        Who was asked before in vain is passed over: the next best can fetch what we could not.
+        A voter that was asked in vain is skipped: the next best one may be able to fetch it.
         """
         node = self._node
         better = {
             peer: promise.rank
             for peer, promise in sorted(self._promises.items())
-            if promise.is_whole and promise.rank > node.journal.rank and not self._was_called(peer)
+            if promise.is_whole and promise.rank > node.journal.rank and not self._was_asked(peer)
         }
         if better:
             best = max(better, key=lambda peer: better[peer])
-            node.called[best] = node.journal.rank[0]
+            node.asked_to_stand[best] = node.journal.rank[0]
             node.outbox.send(best, TimeoutNow(self.epoch))
         else:
-            node.called.clear()
+            node.asked_to_stand.clear()
         return Follow(wait_ms=node.draw_patience_ms())
 
-    def _was_called(self, peer: int) -> bool:
-        """Tell whether we asked it to stand, and nobody has led us since."""
-        return self._node.called.get(peer) == self._node.journal.rank[0]
+    def _was_asked(self, peer: int) -> bool:
+        """Tell whether this replica has asked the peer to stand since it last adopted an epoch."""
+        return self._node.asked_to_stand.get(peer) == self._node.journal.rank[0]

@@ -1,28 +1,22 @@
-"""Which check uses which quorum: one function a row, the heart of flexible quorums.
+"""Which quorum each decision needs. Q1 is an election quorum, Q2 a replication quorum.
 
-| check                       | needs a set that     | because                               |
-|-----------------------------|----------------------|---------------------------------------|
-| promise                     | contains a Q1        | it shuts out older leaders, and finds |
-|                             |                      | what they may have committed          |
-| pre-vote                    | contains a Q1        | who cannot win must not raise epochs  |
-| synchronisation             | contains a Q2        | it replicates the initial history     |
-| the first entry is          | are all voters       | who is still empty could found anew   |
-| committed                   |                      | with others that lost their disks     |
-| commit                      | contains a Q2        | every later Q1 finds the entry        |
-| commit without the leader   | is a fast quorum     | every Q1 meets any two of them in one |
-|                             |                      | voter, who tells which has decided    |
-| the leader keeps leading    | contains a Q2        | it can commit; that no Q1 is left is  |
-|                             |                      | no reason to stop                     |
-| read confirmation           | meets every Q1       | no later leader had all its promises  |
-| read without a leader       | meets every Q2       | one of it has all that is committed   |
-| writes are welcome          | contains a Q2        | the disks that have room can commit   |
-|                             |                      | them without the others               |
-| discard an unreadable entry | meets every Q2       | no Q2 can have held it                |
-| an epoch has one leader     | no quorum            | epochs carry their owner's id         |
+| decision                    | needs a set that | because                                         |
+|-----------------------------|------------------|-------------------------------------------------|
+| lead                        | contains a Q1    | it blocks older leaders and holds their commits |
+| win a pre-vote              | contains a Q1    | a replica that cannot win must not raise epochs |
+| establish a leader          | contains a Q2    | that commits the initial history                |
+| commit the very first entry | has all voters   | empty voters could found the ensemble again     |
+| commit                      | contains a Q2    | every later Q1 then finds the entry             |
+| commit on the fast path     | is a fast quorum | every Q1 shares a voter with any two of them    |
+| keep leading                | contains a Q2    | the leader can commit, even with no Q1 left     |
+| confirm a read              | meets every Q1   | no later leader can have had its promises       |
+| read without a leader       | meets every Q2   | each committed entry is on one of its disks     |
+| accept writes               | contains a Q2    | the disks with free space can commit them       |
+| discard an unreadable entry | meets every Q2   | no Q2 can have stored the entry                 |
+| one leader for each epoch   | (no quorum)      | an epoch contains the id of its owner           |
 
-Each function asks for it in every configuration in force (`Membership.electorates`), and each of
-these sees only the disks that it names. While an ensemble is to be founded, every configured voter
-must promise.
+Each function demands its set in every configuration in force, and each configuration counts only
+the disks that it names. To found an ensemble, every configured voter must promise.
 """
 
 from collections.abc import Iterable
@@ -41,7 +35,7 @@ def promise_suffices(membership: Membership, promisers: AbstractSet[Disk]) -> bo
 
 
 def pre_vote_suffices(membership: Membership, granters: AbstractSet[Disk]) -> bool:
-    """Tell whether a replica may stand that these would promise an epoch."""
+    """Tell whether a replica has won its pre-vote."""
     return promise_suffices(membership, granters)
 
 
@@ -51,36 +45,33 @@ def synchronisation_suffices(membership: Membership, stored: dict[Disk, int], in
 
 
 def founding_suffices(membership: Membership, stored: dict[Disk, int]) -> bool:
-    """Tell whether the first entry can be committed: no voter is empty any more.
-
-    Whether one has another disk by now is no matter: an empty one is what must not be.
-    """
+    """Tell whether every voter has stored the first entry, on whichever disk."""
     return {replica for replica, _ in stored} >= set(membership.voters)
 
 
 def commit_reaches(membership: Membership, stored: dict[Disk, int]) -> int:
-    """Return up to where the log is committed, by what each disk stored in the leader's epoch."""
+    """Return the commit index, given how far each disk has stored the log in this epoch."""
     return min([e.system.highest_replicated(e.positions(stored)) for e in membership.electorates])
 
 
 @lru_cache(maxsize=64)
 def pair_commits(membership: Membership, one: Disk, other: Disk) -> bool:
-    """Tell whether what two disks have stored is committed; the leader asks at each write."""
+    """Tell whether two disks alone commit an entry. Cached: the leader asks at each write."""
     return commit_reaches(membership, {one: 0, other: 0}) == 0
 
 
 def keeps_leading(membership: Membership, in_contact: AbstractSet[Disk]) -> bool:
-    """Tell whether a leader that hears these goes on."""
+    """Tell whether a leader that is in contact with these disks keeps serving."""
     return all(e.system.is_replication_quorum(e.among(in_contact)) for e in membership.electorates)
 
 
 def read_confirmation_reaches(membership: Membership, answered: dict[Disk, int]) -> int:
-    """Return the greatest round, or time, since which no other leader can have begun."""
+    """Return the latest heartbeat number, or time, at which no later leader can have existed."""
     return min([e.system.highest_confirmed(e.positions(answered)) for e in membership.electorates])
 
 
 def leaderless_read_suffices(membership: Membership, answered: AbstractSet[Disk]) -> bool:
-    """Tell whether one of these disks must hold all that is committed."""
+    """Tell whether each committed entry must be on one of these disks."""
     return all(
         e.system.meets_every_replication_quorum(e.among(answered)) for e in membership.electorates
     )
@@ -92,7 +83,7 @@ def has_room(membership: Membership, with_room: AbstractSet[int]) -> bool:
 
 
 def discard_suffices(membership: Membership, never_had_it: AbstractSet[Disk]) -> bool:
-    """Tell whether an entry cannot be committed which these disks never had."""
+    """Tell whether an entry that these disks never had cannot have been committed."""
     return leaderless_read_suffices(membership, never_had_it)
 
 

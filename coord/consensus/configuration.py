@@ -1,19 +1,17 @@
-"""Who belongs to the ensemble: the configurations that the log carries, and which are in force.
+"""Configurations: the log entries that say who the members are and what the quorums are.
 
-A member is a disk: the id of a replica, and the number that its data folder was born with. A
-replica that comes with another disk under its old id is another member.
+A member is a replica's id together with its disk id. A replica that returns with a new disk under
+its old id is a different member.
 
-Rules
+G1. The leader proposes a configuration only when the previous one is committed. So each
+    configuration in a log proves that its predecessor is committed.
+G2. Two configurations can be *in force*: the newest one known to be committed, and its successor.
+    Whatever needs a quorum needs a quorum of each.
+G3. While the log holds no configuration, the members given at the start found the ensemble.
 
-G1. A configuration is proposed only when the one before it is committed. So each one in a log
-    proves that its predecessor is committed.
-G2. In force are the newest configuration that is known to be committed, and the one after it, if
-    there is one. Whatever needs a quorum needs one of each of them.
-G3. While the log holds none, the ensemble is to be founded by the members that each replica was
-    started with.
-
-A change of who counts travels as two entries: the first one joins the old and the new quorums until
-it is committed; the second one, equal to it, proves that to whoever holds it, and ends the change.
+A change of voters or quorums takes two entries. The first is *joint*: the old and the new quorums
+are both needed until it is committed. The second, *final* entry repeats the configuration. It
+proves to every replica that holds it that the joint entry is committed, and so ends the change.
 """
 
 from enum import IntEnum
@@ -25,8 +23,8 @@ from coord import jute
 from coord.frozen import frozen
 
 CHANCE_BITS: Final = 20
-"""Of an ensemble's number. The time of its founding stands before them, and behind them one bit:
-whether it began with the state of another one."""
+"""Random bits in an ensemble's number. The bits above them hold the time of the founding; the one
+bit below says whether the ensemble began with the state of another."""
 
 
 class MemberRole(IntEnum):
@@ -45,7 +43,7 @@ class EnsembleMember:
     id: jute.Int
     """1..255; never used twice in an ensemble."""
     disk_id: jute.Long
-    """The number its disk was born with; 0 for one that does not vote and was not heard yet."""
+    """0 for a member that does not vote and has not been heard yet."""
     role: jute.Int
     """A MemberRole."""
     peer_address: jute.Name
@@ -56,16 +54,16 @@ class EnsembleMember:
 
 @frozen
 class Succession:
-    """How a configuration follows the one before it."""
+    """How a configuration follows its predecessor."""
 
     index: jute.Long
-    """Where it stands in the log."""
+    """Its own index in the log."""
     before: jute.Long
-    """Where the one before it stands."""
+    """The predecessor's index."""
     replaced: jute.Bytes
-    """The one before it; with its own succession only where this one ends the change it began."""
+    """The encoded predecessor. Only in a final entry does that include a Succession too."""
     is_joint: jute.Bool
-    """The quorums of the one before it are needed, too, until this one is committed."""
+    """Whether the predecessor's quorums are needed too, until this configuration is committed."""
 
 
 @frozen
@@ -73,9 +71,9 @@ class Configuration:
     """The contents of a configuration entry."""
 
     ensemble: jute.Long
-    """The ensemble's own number, see `ensemble_number`; never 0."""
+    """The ensemble's number, see `ensemble_number`; never 0."""
     settings: jute.Bytes
-    """The driver's: keys and replicated settings, opaque here."""
+    """The driver's keys and replicated settings, opaque here."""
     quorums: jute.Name
     """Text form of the quorum system over the voters."""
     members: jute.Items[EnsembleMember]
@@ -94,34 +92,34 @@ class Configuration:
 
     @property
     def succession(self) -> Succession | None:
-        """How it follows another one; None for the first, which founds the ensemble."""
+        """How it follows its predecessor; None for the configuration that founds the ensemble."""
         return jute.decode_all(Succession, self.follows) if self.follows else None
 
     @property
     def index(self) -> int:
-        """Where it stands in the log."""
+        """Its index in the log."""
         succession = self.succession
         return 1 if succession is None else succession.index
 
     @property
     def is_joint(self) -> bool:
-        """Whether it begins a change of who counts, which another entry is to end."""
+        """Whether it begins a change of voters or quorums, which a final entry must end."""
         succession = self.succession
         return succession is not None and succession.is_joint
 
     @property
     def ends_change(self) -> bool:
-        """Whether it says nothing new: it proves that the one before it is committed."""
+        """Whether it is a final entry: it only repeats its predecessor."""
         before = predecessor(self)
         return before is not None and before.alone == self.alone
 
     @property
     def alone(self) -> "Configuration":
-        """What it says, wherever it stands."""
+        """The configuration without its succession."""
         return attrs.evolve(self, follows=b"")
 
     def after(self, before: "Configuration", index: int) -> "Configuration":
-        """Return this as it stands at an index of the log, as the next one after `before`."""
+        """Return this configuration as the successor of `before`, at an index of the log."""
         is_joint = before.electorate != self.electorate
         replaced = before if before.is_joint and before.alone == self else before.alone
         follows = Succession(index, before.index, replaced.encode(), is_joint)
@@ -129,7 +127,7 @@ class Configuration:
 
     @property
     def electorate(self) -> tuple[str, tuple[tuple[int, int], ...]]:
-        """What quorums are made of: their system, and the disks of the voters."""
+        """The quorum system and the voters' disks. A change of either is joint."""
         disks = tuple((m.id, m.disk_id) for m in self.members if m.role == MemberRole.VOTER)
         return self.quorums, disks
 
@@ -143,10 +141,11 @@ class Configuration:
 
 
 def ensemble_number(founded_ms: int, chance: int, before: int | None = None) -> int:
-    """Return a number for an ensemble that is founded at this time of day.
+    """Return the number for an ensemble that is founded at this time of day.
 
-    `before`: that of the ensemble whose state it begins with; then it is later, whatever the clocks
-    say. It is negative: the positive ones of older releases say nothing of the time.
+    `before` is the number of the ensemble whose state it begins with. The new number is then the
+    later one, whatever the clocks say. Numbers are negative; the positive ones of older releases
+    hold no time.
     """
     if before is not None and before < 0:
         before_ms = before + (1 << 63) >> CHANCE_BITS + 1
@@ -155,20 +154,20 @@ def ensemble_number(founded_ms: int, chance: int, before: int | None = None) -> 
 
 
 def shown_number(ensemble: int) -> str:
-    """Return an ensemble's number as files, status and people have it."""
+    """Return an ensemble's number as files and status show it."""
     return f"{ensemble & (1 << 64) - 1:016x}"
 
 
 def has_replaced(ensemble: int, other: int) -> bool:
-    """Tell whether an ensemble is known to have taken the place of another one.
+    """Tell whether an ensemble is known to have replaced another.
 
-    One that began with nothing takes that of none: the data of the other may be the last there are.
+    An ensemble that began empty replaces none, because the other's data may be the last copy.
     """
     return ensemble < 0 and ensemble % 2 == 1 and (other > 0 or ensemble > other)
 
 
 def predecessor(newest: Configuration) -> Configuration | None:
-    """Return the one before it; how that one follows others is not known any more."""
+    """Return the previous configuration, with its index but usually without its own predecessor."""
     succession = newest.succession
     if succession is None or not succession.replaced:
         return None

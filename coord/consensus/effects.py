@@ -1,18 +1,18 @@
-"""What a node asks of its driver.
+"""What a node asks its driver to do.
 
-The driver calls `take_effects()` after each batch of input until the answer is empty, and then:
+After each batch of input the driver calls `take_effects()` until it returns `NOTHING`. It then:
 
-1. gives `persist` to the writer, in order; each is one durable transaction. When one is durable,
-   it calls `stored(number)`, which covers all numbers up to it. A failed write is fatal;
-2. sends `send` at once: nothing there rests on what is not durable;
-3. sends `send_when_stored` after `stored(number)` of the number beside it, in order;
-4. switches to the snapshot in `install`, if there is one, before anything of `apply`;
-5. applies `apply`, each entry once, in order; they may be committed before they are durable here;
-6. serves `confirmed` barriers once it has applied up to their index. Those in `failed` come to
-   nothing: who asked for one asks again, by then perhaps another leader.
+1. Gives `persist` to the writer, in order. When a write is durable, it calls `stored(number)`,
+   which covers all lower numbers too. A failed write is fatal.
+2. Sends `send` at once.
+3. Sends each message of `send_when_stored`, in order, after `stored(number)` for its number.
+4. Switches to the snapshot in `install`, if there is one, before it applies anything.
+5. Applies `apply` in order. An entry may be committed before it is durable on this replica.
+6. Serves each `confirmed` read barrier once it has applied up to its index. For a `failed` barrier
+   it asks again, perhaps another leader.
 
-Messages may be lost, repeated and reordered. One message object may stand in several sends of one
-batch: encode it once.
+Messages may be lost, repeated and reordered. Several sends of one batch may share one message
+object, so that the driver encodes it only once.
 """
 
 from collections.abc import Sequence
@@ -26,18 +26,16 @@ from coord.frozen import record
 
 @record
 class InstalledSnapshot:
-    """A tree that was received whole and synced, not yet named by the log."""
+    """A tree that was received completely and flushed, but that the log does not name yet."""
 
     index: int
-    """The tree is the state after this entry."""
+    """The tree is the state after the entry with this index, epoch and chain."""
     epoch: int
-    """Epoch of that entry."""
     chain: int
-    """Chain of that entry."""
     name: str
-    """The driver's name for it: the new folder."""
+    """The driver's name for the tree's folder."""
     configuration: Configuration
-    """The configuration in force there."""
+    """The configuration in force at that entry."""
 
 
 @record
@@ -51,43 +49,37 @@ class Persist:
     truncate_after: int | None
     """Entries above this index are dropped; None when there is nothing to drop."""
     entries: tuple[LogEntry, ...]
-    """To append, in order."""
     snapshot: InstalledSnapshot | None = None
-    """The old log is dropped, its base becomes this point, its tree this one's; None for none."""
+    """If present, it replaces the tree and all entries, and becomes the base of the log."""
 
 
 @record
 class SendSnapshot:
-    """Stream the flushed tree to a peer, instead of any stream to it that still runs.
+    """Stream the flushed tree to a peer, replacing any stream to that peer that still runs.
 
-    Call `Node.transfer_ended` when this stream is over or broken, not for one that it replaced.
+    Call `Node.transfer_ended` when this stream ends or breaks, but not for a replaced stream.
     """
 
     peer: int
-    """Who needs it."""
     epoch: int
     """The epoch in which this replica leads."""
 
 
 class Effects:
-    """What the driver owes the node; the module says in which order."""
+    """The work for the driver; the module's docstring gives the order."""
 
     persist: tuple[Persist, ...] = ()
-    """Transactions, numbers ascending."""
     send: Sequence[tuple[int, Message]] = ()
-    """(peer, message) to send at once."""
+    """(peer, message)."""
     send_when_stored: Sequence[tuple[int, int, Message]] = ()
-    """(number, peer, message) to send after `stored(number)`."""
+    """(number of a Persist, peer, message)."""
     install: InstalledSnapshot | None = None
-    """A snapshot that is durable now and replaces the tree; None for none."""
     apply: Sequence[LogEntry] = ()
-    """Committed entries, in order, each once."""
     confirmed: Sequence[tuple[int, int]] = ()
-    """(token, index): the barrier holds for whoever has applied up to the index."""
+    """(token, index) of read barriers."""
     failed: Sequence[int] = ()
-    """Tokens of barriers that cannot be confirmed: this replica does not lead, or no more."""
+    """Tokens of read barriers that cannot be confirmed, because this replica does not lead."""
     snapshots: Sequence[SendSnapshot] = ()
-    """Transfers to begin."""
     discard: Sequence[str] = ()
     """Names of received snapshots that are not needed."""
 
@@ -96,11 +88,11 @@ class Effects:
 
 
 NOTHING: Final = Effects()
-"""No effects, and the only object that says so."""
+"""No effects. It is the only Effects object that is false."""
 
 
 class PendingPersist:
-    """A Persist that is under way: what the disk will hold once it is durable."""
+    """A Persist that is not durable yet, and what the disk will hold once it is."""
 
     def __init__(self, persist: Persist, hard: HardState, last_index: int, size: int) -> None:
         self.number = persist.number

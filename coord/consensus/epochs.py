@@ -1,7 +1,7 @@
-"""Epochs are owned: round << 16 | replica << 8 | sub, one integer.
+"""An epoch is one integer, `number << 16 | replica << 8`, and belongs to that replica.
 
-Two replicas can never use one epoch, so no two leaders share one, whatever the quorums. `sub` is 0;
-it is kept for consecutive epochs of one owner.
+So two leaders never share an epoch, whatever the quorums. The lowest eight bits are 0, and reserved
+for consecutive epochs of one owner.
 """
 
 REPLICA_MAX = 255
@@ -9,7 +9,7 @@ REPLICA_MAX = 255
 
 
 def make_epoch(number: int, replica: int) -> int:
-    """Return the epoch of this round which this replica owns."""
+    """Return the replica's epoch with this number."""
     return number << 16 | replica << 8
 
 
@@ -19,5 +19,5 @@ def owner_of(epoch: int) -> int:
 
 
 def epoch_above(seen: int, replica: int) -> int:
-    """Return the replica's own epoch in the round after the one of an epoch."""
+    """Return the replica's epoch whose number is one above that of `seen`."""
     return make_epoch((seen >> 16) + 1, replica)

@@ -1,8 +1,9 @@
-"""What votes force: entries that a fast quorum may have decided, by the final words of some voters.
+"""Fast path: which entries a fast quorum may have decided, judging by some voters' final words.
 
-Whoever has given no final word may have voted for anything, or will. So an entry may be decided if
-those who voted for it, and all who were silent, are a fast quorum. Every election quorum meets any
-two fast quorums in one voter: so its words leave at most one entry a slot that may be.
+A voter that has given no final word is *silent*: it may have voted for anything, or may yet. So an
+entry may be decided if its voters and all silent voters form a fast quorum. Such an entry is
+*forced* into the log. An election quorum shares a voter with any two fast quorums, so its words
+force at most one entry at each index.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,20 +22,19 @@ UNTOLD: Final = 0
 
 @frozen
 class Word:
-    """What one disk says of its votes."""
+    """What one disk reports about its votes."""
 
     entries: Sequence[LogEntry] = ()
     """Consecutive entries that it has voted for."""
     are_all: bool = True
-    """It has lost none that followed them."""
+    """False if the disk has lost later votes."""
 
 
 def may_be_decided(electorate: Electorate, voted: dict[Disk, int], silent: int) -> set[int]:
-    """Return the chains for which a fast quorum has voted, if the silent voted likewise.
+    """Return the chains that have a fast quorum if the silent voters voted for them too.
 
-    `voted`: for what each disk has voted in one place of the log. `silent`: the mask of the voters
-    of whom that is not known; 0 where it matters what is decided already. UNTOLD is among the
-    chains where the silent may have decided something by themselves.
+    `voted` holds each disk's vote at one index. `silent` is a mask of voters; with 0 the result is
+    what is decided already. It includes UNTOLD if the silent voters alone are a fast quorum.
     """
     fast = electorate.system.replicates_fast
     masks = {UNTOLD: silent}
@@ -61,7 +61,7 @@ def promised_words(
 def forced_entries(
     electorate: Electorate, after: LogPrefix, words: Mapping[Disk, Word]
 ) -> list[LogEntry] | None:
-    """Return what must follow a place; None where more words are needed to tell."""
+    """Return the entries that must follow a prefix; None if it takes more words to tell."""
     forced: list[LogEntry] = []
     index, chain = after.index, after.chain
     while True:

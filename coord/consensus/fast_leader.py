@@ -1,12 +1,10 @@
-"""Opening: when a leader lets the voters append without it, and how it takes that back.
+"""Fast path: when the leader opens a window, and how it closes it (W1 and W5 of `fast_path`).
 
-A window is open while writes rarely meet: a write that meets another one waits longer than through
-the leader. So the leader closes the window when votes for one place differ too much to decide, or
-stand undecided for long; and each time it waits twice as long before it opens the next one. It also
-closes one for what only it can do: to confirm a read, to change the members, to leave; and when no
-fast quorum answers any more.
-
-Rules W1 and W5 of `windows` are kept here.
+A window pays only while writes rarely collide, because a colliding write waits longer than it would
+through the leader. So the leader closes the window when the votes at one index differ too much to
+decide, or stay undecided for half an election timeout. Each time, it doubles the pause before the
+next window. It also closes the window to confirm a read, to change the members or to resign, and
+when no fast quorum answers.
 """
 
 from typing import Final
@@ -21,11 +19,11 @@ from coord.consensus.role import Flow, NodeState
 from coord.quorums.expression import mask_of
 
 STEADY: Final = 20
-"""After so many entries without a collision, earlier ones are forgotten."""
+"""After this many entries in one window, the pause between windows returns to its minimum."""
 
 
 class WindowKeeper:
-    """The windows of one leader's epoch."""
+    """Opens and closes the windows of one leader's epoch."""
 
     def __init__(self, node: NodeState, voting: Voting, role: LeaderRole) -> None:
         self._node = node
@@ -37,28 +35,28 @@ class WindowKeeper:
         self._closing: CloseWindow | None = None
         self._closing_ms = node.now_ms
         self._words: dict[Disk, Word] = {}
-        self._is_unwanted = False
-        self._said_ms = node.now_ms
+        self._is_log_wanted = False
+        self._sent_ms = node.now_ms
         self._open_ms = node.now_ms
         self._pause_ms = node.settings.heartbeat_ms
-        self._place = 0
-        """Where the log ended, and since when, while votes stand behind it."""
-        self._since_ms = node.now_ms
-        self._first = 0
-        """Where it ended when the window was opened."""
+        self._stuck_index = 0
+        """The end of the log while undecided votes follow it, since `_stuck_ms`."""
+        self._stuck_ms = node.now_ms
+        self._opened_at = 0
         self._waiting: list[int] = []
-        """Reads that wait for the end of the window."""
-        self._settled = 0
-        """What a window has left in the log, which may have been told to clients."""
+        """The read barriers that wait for the window to close."""
+        self._closed_at = 0
+        """The end of the log when the last window closed. Clients may know all entries up to
+        there."""
 
     @property
     def is_open(self) -> bool:
-        """Only voters append."""
+        """Whether a window is open or still closing."""
         return self._opened is not None
 
     def want_log(self) -> None:
-        """The leader has something to do that it cannot do in a window."""
-        self._is_unwanted = True
+        """Close the window at the next flush, because the leader needs to append."""
+        self._is_log_wanted = True
 
     def delays_barrier(self, token: int) -> bool:
         """Keep a read waiting until all that was decided without the leader is committed (W5)."""
@@ -73,20 +71,20 @@ class WindowKeeper:
         self._waiting.clear()
 
     def check_contact_soon(self) -> None:
-        """A connection is gone: see at once whether those who are left can decide."""
-        self._said_ms = self._node.now_ms - self._node.settings.heartbeat_ms
+        """Check at the next flush whether the connected voters are still a fast quorum."""
+        self._sent_ms = self._node.now_ms - self._node.settings.heartbeat_ms
 
     def take_word(self, sender: int, message: FinalWord) -> None:
-        """Note what a voter has in the window that ends."""
+        """Note a voter's final word for the window that is closing."""
         if self._closing is not None and message.window == self._closing.window:
             self._words[sender, message.disk_id] = Word(message.entries, message.are_all)
 
     def flush(self) -> None:
-        """Open, go on, or close."""
+        """Open a window, keep it open or close it; release the reads that need wait no longer."""
         if self._closing is not None:
-            self._settle()
+            self._finish_closing()
         elif self._opened is not None:
-            self._go_on(self._opened)
+            self._keep_open(self._opened)
         elif not self._waiting and self._node.now_ms >= self._open_ms:
             self._open()
         if self._waiting and not self._role.is_established:
@@ -98,49 +96,48 @@ class WindowKeeper:
 
     @property
     def _is_done(self) -> bool:
-        """Nothing is decided that the leader does not know to be committed."""
-        return self._opened is None and self._journal.commit_index >= self._settled
+        """Whether the leader's commit index covers every decided entry."""
+        return self._opened is None and self._journal.commit_index >= self._closed_at
 
     def _open(self) -> None:
         journal, last = self._journal, self._journal.log.last
         is_quiet = last.index == journal.commit_index and journal.configurations.may_change
-        if not is_quiet or not self._may_last:
+        if not is_quiet or not self._may_stay_open:
             return
         if len(self._node.membership.voters) < 2 or not self._hears_enough(last.index):
             self._open_ms = self._node.now_ms + self._node.settings.heartbeat_ms
             return
         self._number += 1
-        self._is_unwanted = False
-        self._first = self._place = last.index
-        self._since_ms = self._node.now_ms
-        self._say_open()
+        self._is_log_wanted = False
+        self._opened_at = self._stuck_index = last.index
+        self._stuck_ms = self._node.now_ms
+        self._announce()
 
     @property
-    def _may_last(self) -> bool:
-        """The leader goes on, and votes."""
+    def _may_stay_open(self) -> bool:
         return self._role.accepts and not self._voting.is_slow
 
     def _hears_enough(self, stored: int) -> bool:
-        """Whether a fast quorum answers, and has stored so much."""
+        """Tell whether a fast quorum answers heartbeats and has stored up to an index."""
         membership = self._node.membership
         fast = membership.system.replicates_fast
         since_ms = self._role.lately_ms
-        near = {self._node.disk}
-        near.update(
+        in_step = {self._node.disk}
+        in_step.update(
             (peer.peer, peer.disk_id)
             for peer in self._role.peers
             if peer.stored >= stored and peer.contact_ms > since_ms and peer.flow is Flow.ENTRIES
         )
-        return fast is not None and fast.holds(mask_of(membership.electorates[-1].among(near)))
+        return fast is not None and fast.holds(mask_of(membership.electorates[-1].among(in_step)))
 
-    def _say_open(self) -> None:
+    def _announce(self) -> None:
         self._opened = OpenWindow(self._role.epoch, self._number, self._journal.log.end)
-        self._said_ms = self._node.now_ms
+        self._sent_ms = self._node.now_ms
         self._voting.join(self._opened)
         for peer in self._node.membership.other_voters:
             self._node.outbox.send(peer, self._opened)
 
-    def _go_on(self, opened: OpenWindow) -> None:
+    def _keep_open(self, opened: OpenWindow) -> None:
         node = self._node
         for (peer, _disk_id), index in self._voting.take_decided().items():
             if peer in self._role.progress:
@@ -150,27 +147,27 @@ class WindowKeeper:
         if is_stuck:
             self._node.counts.collisions += 1
             self._pause_ms = min(2 * self._pause_ms, node.settings.pause_ms)
-        elif self._journal.log.last.index - self._first >= STEADY:
+        elif self._journal.log.last.index - self._opened_at >= STEADY:
             self._pause_ms = node.settings.heartbeat_ms
-        if is_stuck or self._is_unwanted or self._waiting or not self._may_last:
+        if is_stuck or self._is_log_wanted or self._waiting or not self._may_stay_open:
             self._close(opened, is_dead=is_dead)
-        elif self._is_to_be_said:
+        elif self._should_announce:
             if self._hears_enough(0):
-                self._say_open()
+                self._announce()
             else:
                 self._close(opened, is_dead=False)
 
     @property
-    def _is_to_be_said(self) -> bool:
-        """Whether to say again that it is open: soon where a vote may be missing for that (W4)."""
+    def _should_announce(self) -> bool:
+        """Whether to repeat OpenWindow: sooner while votes wait, as a voter may have left (W4)."""
         now_ms, heartbeat_ms = self._node.now_ms, self._node.settings.heartbeat_ms
-        silent_ms, waiting_ms = now_ms - self._said_ms, now_ms - self._since_ms
+        silent_ms, waiting_ms = now_ms - self._sent_ms, now_ms - self._stuck_ms
         return silent_ms >= heartbeat_ms or min(silent_ms, waiting_ms) >= heartbeat_ms // 4
 
     def _is_dead(self) -> bool:
-        """Whether nothing can be decided any more in this window, as far as its votes tell (W5).
+        """Tell whether the votes at the next index differ too much to decide any entry (W5).
 
-        What follows our log is decided by votes that follow it, and these never change (W2).
+        Only votes that follow the leader's log count, because only those can never change (W2).
         """
         voted = self._voting.next_votes()
         if len(set(voted.values())) < 2:
@@ -180,15 +177,15 @@ class WindowKeeper:
         return not may_be_decided(electorate, voted, silent)
 
     def _is_stuck(self) -> bool:
-        """Whether votes behind the log have been undecided for long, or decided without us."""
+        """Tell whether the leader's log has lagged behind votes for half an election timeout."""
         now_ms, last = self._node.now_ms, self._journal.log.last.index
         heard = self._voting.heard.values()
         is_waiting = any(each.stored > last for each in self._role.progress.values()) or any(
             vote.index > last for known in heard for vote in known.values()
         )
-        if not is_waiting or last != self._place:
-            self._place, self._since_ms = last, now_ms
-        return now_ms - self._since_ms > self._node.settings.election_ms // 2
+        if not is_waiting or last != self._stuck_index:
+            self._stuck_index, self._stuck_ms = last, now_ms
+        return now_ms - self._stuck_ms > self._node.settings.election_ms // 2
 
     def _close(self, opened: OpenWindow, *, is_dead: bool) -> None:
         self._closing = CloseWindow(opened.epoch, opened.window, self._journal.log.end)
@@ -199,44 +196,44 @@ class WindowKeeper:
             self._words[self._node.disk] = Word(word.entries, word.are_all)
         self._ask()
         if is_dead:
-            self._go_back([])
+            self._resume([])
         else:
-            self._settle()
+            self._finish_closing()
 
     def _ask(self) -> None:
-        self._said_ms = self._node.now_ms
+        self._sent_ms = self._node.now_ms
         for peer in self._node.membership.other_voters:
             if self._closing is not None and all(peer != voter for voter, _ in self._words):
                 self._node.outbox.send(peer, self._closing)
 
-    def _settle(self) -> None:
-        """Append what the final words force, and be a leader as ever (W5)."""
+    def _finish_closing(self) -> None:
+        """Resume once the final words suffice. Until then ask again, and resign in the end (W5)."""
         closing = self._closing
         assert closing is not None
         electorate = self._node.membership.electorates[-1]
         forced = forced_entries(electorate, closing.after, self._words)
         if forced is None:
             now_ms, settings = self._node.now_ms, self._node.settings
-            if now_ms - self._said_ms >= settings.heartbeat_ms:
+            if now_ms - self._sent_ms >= settings.heartbeat_ms:
                 self._ask()
             if now_ms - self._closing_ms > settings.election_ms:
                 self._role.resign()  # W7
             return
-        self._go_back(forced)
+        self._resume(forced)
 
-    def _go_back(self, forced: list[LogEntry]) -> None:
-        """Append what must be, then what else we were offered: that saves it another way here."""
+    def _resume(self, forced: list[LogEntry]) -> None:
+        """Append the forced entries, then the other offers, so that nobody has to resend those."""
         journal, before = self._journal, self._journal.log.last.index
         offered = [vote.payload for vote in journal.voted]
         journal.append([entry for entry in forced if entry.index > before])
         for payload in offered:
             if all(entry.payload != payload for entry in forced):
                 journal.append_new(EntryKind.OPERATIONS, payload)
-        self._settled = journal.log.last.index
-        self._role.announce_stored(until=self._settled)
-        self._node.counts.settled += self._settled - before
+        self._closed_at = journal.log.last.index
+        self._role.announce_stored(until=self._closed_at)
+        self._node.counts.settled += self._closed_at - before
         self._opened = self._closing = None
         pause_ms = self._pause_ms
-        if self._is_unwanted:  # whoever wanted the log looks again soon
+        if self._is_log_wanted:  # give the driver time to ask for the log again
             pause_ms = max(pause_ms, self._node.settings.election_ms)
         self._open_ms = self._node.now_ms + pause_ms

@@ -17,16 +17,16 @@ from coord.consensus.role import NodeState
 from coord.consensus.settings import IDLE_HEARTBEATS
 
 VOTES_BYTES_MAX: Final = 1 << 20
-"""Of what waits behind the log; it travels with promises and final words."""
+"""Limit on the payloads of a replica's votes, which travel in promises and final words."""
 
 VOTES_MAX: Final = 64
-"""So many writes wait to be decided: a few round trips' worth."""
+"""Limit on a replica's undecided votes: enough for a few round trips."""
 SILENCE: Final = IDLE_HEARTBEATS + 1
-"""Heartbeats without a word of a window after which it is taken for closed."""
+"""A voter leaves a window after this many heartbeat intervals without an OpenWindow."""
 
 
 class Voting:
-    """One replica as a voter, and as one that learns from the votes of others."""
+    """One replica's own voting, and its count of everybody's votes."""
 
     def __init__(self, node: NodeState) -> None:
         self._node = node
@@ -35,39 +35,40 @@ class Voting:
         self._votes = node.journal.begin_voting()
         self._epoch = node.journal.promised
         self.window = 0
-        """The window in which this replica votes; 0: in none."""
+        """The window in which this replica votes; 0 for none."""
         self._open_ms = node.now_ms
-        """When the leader last said that it is open."""
+        """When the last OpenWindow arrived."""
         self._end = 0
-        """Where its log ended when it joined, or by what was decided since."""
-        self._told = 0
-        """The others were told of its votes up to this index."""
-        self._under_way: deque[tuple[int, Vote]] = deque()
-        """What they are told, with the Persist that it waits for."""
+        """The end of the log as joining and votes left it. Any other end came from the leader
+        (W4)."""
+        self._sent_index = 0
+        self._unstored: deque[tuple[int, Vote]] = deque()
+        """Own votes that are not durable yet, each with the number of its Persist."""
         self._heard_window = 0
         self.heard: dict[Disk, dict[int, LogPrefix]] = {}
-        """What each disk has voted for in the newest window, by the chain that it follows."""
+        """Each disk's votes in the newest window, keyed by the chain that they follow."""
         self._decided_by: dict[Disk, int] = {}
-        """What was decided last, by each disk that has voted for it: a leader need not send it."""
+        """The last decided index that each disk voted for. The leader need not send it that
+        entry."""
         self._missed: list[Offer] = []
-        """What was offered in a window while this replica did not vote there, or not yet."""
+        """The offers for a window that this replica has not joined yet."""
 
     @property
     def has_epoch(self) -> bool:
-        """The promised epoch is the one whose history the log is."""
+        """Whether the promised epoch is adopted."""
         return self._journal.current_epoch == self._journal.promised
 
     def begin_epoch(self) -> None:
-        """Forget what belongs to another epoch, if this is a new one."""
+        """Forget the windows of the previous epoch, if a new one was promised."""
         if self._epoch != self._journal.promised:
             self._epoch = self._journal.promised
             self.window = self._heard_window = 0
             self.heard = {}
             self._missed = []
-            self._under_way.clear()
+            self._unstored.clear()
 
     def join(self, message: OpenWindow) -> None:
-        """Vote in a window from now on, if our log is the leader's (W1)."""
+        """Vote in a window from now on, if this log ends where the leader's does (W1)."""
         votes, number, last = self._votes, message.window, self._log.last
         self._open_ms = self._node.now_ms
         is_over = number < votes.window or number <= votes.closed
@@ -77,11 +78,11 @@ class Voting:
             return
         votes.join(number)
         self._listen(number)
-        self.window, self._end, self._told = number, last.index, last.index
+        self.window, self._end, self._sent_index = number, last.index, last.index
         self._catch_up()
 
     def _catch_up(self) -> None:
-        """Vote for what was offered meanwhile, or in vain, as if it came only now (W4)."""
+        """Vote for the void and the missed offers that are not in the log yet (W4)."""
         offered = [vote.payload for vote in self._votes.take_void()]
         offered += [offer.payload for offer in self._missed if offer.window == self.window]
         if offered:
@@ -104,7 +105,7 @@ class Voting:
         self._votes.cast(self._journal.current_epoch, payload)
 
     def take(self, offer: Offer) -> None:
-        """Vote for what is offered, or remember it until this replica votes again."""
+        """Vote for an offer, or keep it until this replica joins the offer's window."""
         if offer.window == self.window and self.may_vote:
             self._cast(offer.payload)
         elif offer.window > self.window:
@@ -114,17 +115,17 @@ class Voting:
                 self._missed = missed
 
     def _lacks_votes(self, window: int) -> bool:
-        """Whether votes were lost that this replica cast in a window (W7)."""
+        """Tell whether the disk has lost votes of this window (W7)."""
         return not self._votes.are_all and self._votes.window == window
 
     @property
     def is_slow(self) -> bool:
-        """The disk is far behind: outside a window the leader sends no more than it takes."""
-        return self._log.unstored_bytes > 2 * self._node.settings.limits.window
+        """Whether the disk is too far behind to vote. Outside a window, the leader paces it."""
+        return self._log.unstored_bytes > 2 * self._node.settings.limits.in_flight
 
     @property
     def is_in_window(self) -> bool:
-        """This replica votes for what it is offered."""
+        """Whether this replica is still in its window. Asking makes it leave, if it must."""
         if not self.window or not self.has_epoch:
             return False
         node = self._node
@@ -137,7 +138,7 @@ class Voting:
 
     @property
     def may_vote(self) -> bool:
-        """What is offered now would be voted for."""
+        """Whether this replica would vote for an offer now."""
         votes = self._votes.entries
         has_room = len(votes) < VOTES_MAX and (
             sum([len(entry.payload) for entry in votes]) < VOTES_BYTES_MAX
@@ -145,29 +146,29 @@ class Voting:
         return has_room and self.is_in_window
 
     def flush(self) -> None:
-        """Tell all voters what is new among our votes, once it is durable (W2)."""
-        place = max(0, self._told - self._log.last.index)
+        """Send the new votes to all voters once they are durable (W2)."""
+        place = max(0, self._sent_index - self._log.last.index)
         fresh = self._votes.entries[place:]
         if not fresh or not self.has_epoch:
             return
         before = self._votes.entries[place - 1] if place else self._log.last
         marks = tuple([LogPrefix(each.index, each.chain) for each in (before, *fresh)])
-        self._told = fresh[-1].index
+        self._sent_index = fresh[-1].index
         message = Vote(self._epoch, self._votes.window, self._node.disk[1], marks)
         for peer in self._node.membership.other_voters:
             self._node.outbox.send_when_durable(peer, message)
         number = self._journal.number + (not self._votes.are_written)
-        self._under_way.append((number, message))
+        self._unstored.append((number, message))
         self.stored()
 
     def stored(self) -> None:
-        """Hear our own votes, too, once they are durable."""
-        while self._under_way and self._under_way[0][0] <= self._journal.stored_number:
-            _number, message = self._under_way.popleft()
+        """Count this replica's own votes once they are durable."""
+        while self._unstored and self._unstored[0][0] <= self._journal.stored_number:
+            _number, message = self._unstored.popleft()
             self.hear(self._node.settings.id, message)
 
     def hear(self, sender: int, message: Vote) -> None:
-        """Take note of votes behind our log, and append what they decide."""
+        """Count votes beyond the end of the log, and append the entries that they decide."""
         self._listen(message.window)
         if message.window != self._heard_window:
             return
@@ -187,18 +188,18 @@ class Voting:
             self.heard = {}
 
     def next_votes(self) -> dict[Disk, int]:
-        """Return the chain for which each disk has voted behind our log."""
+        """Return the chain of each disk's vote for the entry that follows this log."""
         chain = self._log.last.chain
         return {disk: known[chain].chain for disk, known in self.heard.items() if chain in known}
 
     def _append_decided(self) -> None:
-        """Append what a fast quorum has voted for, and vote again for the rest (W3)."""
+        """Append the decided entries, and vote again for the other offers (W3)."""
         journal, offered = self._journal, self._votes.entries
         is_ours = self._votes.window == self._heard_window and self.has_epoch
         if not offered or not is_ours:
             return
         while (entry := self._decided(offered)) is not None:
-            # One of them, for the same may be offered twice, and decided twice.
+            # Remove only one: the same payload may be offered twice and decided twice.
             place = [vote.payload for vote in offered].index(entry.payload)
             offered = [*offered[:place], *offered[place + 1 :]]
             journal.append([entry])
@@ -207,12 +208,12 @@ class Voting:
             self._node.counts.by_votes += 1
         self._votes.take_void()
         if offered and not self._votes.entries and self.is_in_window:
-            self._told = self._log.last.index
+            self._sent_index = self._log.last.index
             for vote in offered:
                 self._cast(vote.payload)
 
     def _decided(self, offered: Sequence[LogEntry]) -> LogEntry | None:
-        """Return the next entry, if it is decided and made of something that we were offered."""
+        """Return the next entry, if it is decided and its payload was offered to this replica."""
         voted = self.next_votes()
         decided = may_be_decided(self._node.membership.electorates[-1], voted, silent=0)
         for vote in offered if decided else ():
@@ -232,7 +233,7 @@ class Voting:
         return decided
 
     def close(self, message: CloseWindow) -> FinalWord | None:
-        """Vote no more up to a window, and say what we have there (W5)."""
+        """Vote no more in this window or an earlier one, and return the final word (W5)."""
         if self._journal.owed is not None:
             return None
         self._votes.close(message.window)
@@ -245,7 +246,7 @@ class Voting:
         return FinalWord(self._epoch, message.window, self._node.disk[1], tuple(entries), are_all)
 
     def _behind(self, after: LogPrefix, window: int) -> Sequence[LogEntry] | None:
-        """What our log and our votes of a window hold behind a place; None: it was trimmed."""
+        """Return the entries and the window's votes that follow a prefix; None if trimmed."""
         votes = self._votes.entries if self._votes.window == window else []
         if after.index < self._log.base.index:
             return None

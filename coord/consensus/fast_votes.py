@@ -8,6 +8,7 @@ import attrs
 
 from coord.consensus.entry_log import EntryLog
 from coord.consensus.log import (
+    ORIGIN,
     EntryKind,
     HardState,
     LogEntry,
@@ -122,8 +123,8 @@ class VoteLog:
         self._written = len(self.entries)
         if self.are_all:
             self._lost = None
-        reach, state = hard.reach, VoteState(window=self.window, closed=self.closed)
+        behind, reach = ORIGIN, hard.reach
         if self.entries or self._lost is not None:
-            state = VoteState(hard.reach, self.window, self.closed)
-            reach = self._lost or position_after(self.entries[-1])
+            behind, reach = reach, self._lost or position_after(self.entries[-1])
+        state = VoteState(behind, self.window, self.closed)
         return attrs.evolve(hard, reach=reach, votes=state), unwritten

@@ -1,24 +1,23 @@
-"""Follower: promises, adopts a leader's history, stores and applies what it proposes.
+"""Follower: promises an epoch, adopts its leader's history, and stores the leader's entries.
 
-An observer is a follower that neither stands nor counts; so is a voter whose disk is a new one.
+A leader's *initial history* is its log when it begins to lead. A follower *adopts* the epoch by
+storing that history; the epoch is then its *current* one. An observer is a follower that neither
+stands for election nor counts in quorums. So is a voter with a new disk.
 
-Rules:
-
-F1. Proposals of epoch e are appended only while promised == current == e.
-F2. Until epoch e is adopted, its entries are gathered in memory; when they reach the end of the
-    leader's initial history, they and the epoch are stored in one transaction, and acknowledged
-    only then. Before that, only what is committed is stored.
-F3. What is acknowledged is durable, and a promise is durable before it is answered.
-F4. While epoch e is promised and its owner is a candidate, the log stays as was promised; but a
-    repair may put back what was lost, and a snapshot that was on its way what is committed.
-F5. A follower says no to a pre-vote while it hears a leader, and stands only after winning one.
-F6. One that abstains, or owes entries (`repair`), does all this but stand; so does a new disk
+F1. A follower appends the entries of an epoch only while that epoch is both promised and current.
+F2. Until then it gathers them in memory, and stores only those that are committed. When they reach
+    the end of the initial history, it stores them and the epoch in one transaction.
+F3. A follower sends a promise or an acknowledgement only when the disk holds what it says.
+F4. While the promised epoch's owner is a candidate, the log stays as the promise described it. Only
+    a repair or a snapshot that was already under way may change it.
+F5. A follower refuses a pre-vote while it hears a leader, and stands only after it has won one.
+F6. A follower does not stand while it abstains or owes entries (`repair`). Neither does a new disk,
     until the configuration that admits it is known to be committed.
-F7. It commits what its disk and the leader's have stored in this epoch where the two are a
-    replication quorum, after the initial history: the leader says how far its disk is (`Ack`). A
-    client here then waits for two messages between replicas, and not for four.
-F8. What takes the place of its votes it acknowledges to all voters, and counts what they say: whose
-    client has offered something that met another write learns a message earlier what became of it.
+F7. The leader tells how far its own disk is (`Ack`). If that disk and the follower's are a
+    replication quorum, the follower commits by itself once the leader is established. Its clients
+    then wait for two messages between replicas instead of four.
+F8. Fast path only: a follower acknowledges entries that replace its votes to all voters, and counts
+    their acknowledgements. A write that collided is then answered one message earlier.
 """
 
 from typing import ClassVar, Final
@@ -49,11 +48,11 @@ from coord.consensus.messages import (
 from coord.consensus.role import Change, NodeState, Role, RoleName, Stand
 
 STAGGER_MS_MAX: Final = 20
-"""Spread of the first pre-votes after a leader's connection is lost, so that they seldom meet."""
+"""Followers that lose the leader's connection spread their pre-votes over this time."""
 
 
 class FollowerRole(Role):
-    """A replica that has promised an epoch and waits for, or follows, its owner."""
+    """A replica that has promised an epoch, and follows or waits for the epoch's owner."""
 
     name: ClassVar[RoleName] = RoleName.FOLLOWER
 
@@ -66,40 +65,41 @@ class FollowerRole(Role):
         self._leader: int | None = None
         self._heard_ms = node.now_ms - node.settings.election_ms
         self._patience_ms = node.draw_patience_ms()
-        self._poll: PreVoteRound | None = None
-        self._called_ms = self._heard_ms
-        """When the leader asked this replica last to succeed it. What it says from then on does not
-        end the pre-vote: others may be so far away that they answer after the next heartbeat."""
+        self._pre_vote: PreVoteRound | None = None
+        self._asked_ms = self._heard_ms
+        """When the leader last asked this replica to take over. For one election timeout after
+        that, heartbeats do not cancel the pre-vote: distant voters may answer later than the next
+        one."""
         self._retry_ms = node.settings.heartbeat_ms
         self._history: PartialHistory | None = None
         self._initial = -1
         self._leader_commit = 0
-        self._owes_ack = self._owes_all = False
+        self._needs_ack = self._acks_to_all = False
         self._leaders_stored: tuple[Disk, int] | None = None
-        """What the leader's disk has."""
+        """How far the leader's disk is (F7)."""
         self._others_stored: dict[Disk, int] = {}
-        """What those of other voters have, as far as they told us (F8)."""
+        """How far the other voters' disks are (F8)."""
 
     @property
     def leader(self) -> int | None:
-        """The owner of the epoch, once it has spoken and until it falls silent."""
+        """The owner of the epoch, from its first message until it falls silent."""
         return self._leader
 
     @property
     def is_established(self) -> bool:
-        """The leader has committed its initial history, and it is ours."""
+        """Whether the leader has committed its initial history, and this replica has adopted it."""
         is_followed = self._is_adopted and self.hears_leader
         return is_followed and self._leader_commit >= self._initial >= 0
 
     @property
     def hears_leader(self) -> bool:
-        """The leader was heard, and said that it can commit, within the time of an election."""
+        """Whether the leader has said within the election timeout that it can commit."""
         silence_ms = self._node.now_ms - self._heard_ms
         return self._leader is not None and silence_ms < self._node.settings.election_ms
 
     @property
     def is_behind(self) -> bool:
-        """A leader that is heard has committed more than is known here."""
+        """Whether a live leader has committed more than this replica knows."""
         return self.hears_leader and self._leader_commit > self._journal.commit_index
 
     @property
@@ -124,39 +124,34 @@ class FollowerRole(Role):
                 self._count()
             case Heartbeat():
                 self._answer_heartbeat(sender, message)
-            case Prepare():
-                self.answer_prepare(sender)
+            case Prepare() if not self._is_adopted:
+                self._node.outbox.send_when_durable(sender, self._promise(answered_round=0))
             case Fetch():
                 self._answer_fetch(sender, message)
             case PreVoteReply():
                 return self._take_reply(sender, message)
             case TimeoutNow():
-                return self._succeed(message.epoch)
+                return self._take_over(message.epoch)
             case _:
                 pass
         return None
 
-    def answer_prepare(self, candidate: int) -> None:
-        """Promise the candidate its epoch, which is promised already in the journal."""
-        if not self._is_adopted:
-            self._node.outbox.send_when_durable(candidate, self._promise(answered_round=0))
-
     def _take_proposal(self, sender: int, message: Propose) -> None:
         self._leader = sender
         self._initial = message.initial
-        if self._log.unstored_bytes > 2 * self._node.settings.limits.window:
-            return  # a slow disk: the leader will send it again
+        if self._log.unstored_bytes > 2 * self._node.settings.limits.in_flight:
+            return  # the disk is slow; the leader will send these entries again
         if self._is_adopted:
             self._append(message)
         else:
             self._gather(message)
         self._learn_commit(message.commit_index)
-        self._owes_ack = True
+        self._needs_ack = True
 
     def _append(self, message: Propose) -> None:
         log, before = self._log, message.before
         if self._journal.confirm_votes(before):
-            self._owes_all = True  # F8
+            self._acks_to_all = True  # F8
         if before.index > log.last.index:
             return
         if before.index >= log.base.index:
@@ -184,12 +179,12 @@ class FollowerRole(Role):
             self._journal.commit(self._leader_commit)
 
     def stored(self) -> Change | None:
-        """See what is committed now that it is on our disk, too."""
+        """Count this replica's own disk."""
         self._count()
         return None
 
     def _count(self) -> None:
-        """Commit what the leader's disk, ours, and those we were told of suffice for (F7, F8)."""
+        """Commit the entries that a replication quorum is known to have stored (F7, F8)."""
         journal = self._journal
         begun = self._leader_commit >= self._initial >= 0
         if self._leaders_stored is None or not begun:
@@ -200,7 +195,7 @@ class FollowerRole(Role):
             stored = {**self._others_stored, leader: index}
             stored[self._node.disk] = journal.log.durable_index
             reached = checks.commit_reaches(self._node.membership, stored)
-            journal.commit(min(reached, index))  # L6
+            journal.commit(min(reached, index))  # never beyond the leader's disk (L6)
 
     def _answer_heartbeat(self, sender: int, message: Heartbeat) -> None:
         self._leader = sender
@@ -208,8 +203,8 @@ class FollowerRole(Role):
         if message.is_quorate:
             self._heard_ms = self._node.now_ms
             self.deadline_ms = self._heard_ms + self._patience_ms
-            if self._node.now_ms - self._called_ms > self._node.settings.election_ms:
-                self._poll = None
+            if self._node.now_ms - self._asked_ms > self._node.settings.election_ms:
+                self._pre_vote = None
         self._learn_commit(message.commit_index)
         reply = HeartbeatReply(
             epoch=self.epoch,
@@ -225,7 +220,7 @@ class FollowerRole(Role):
             self._node.outbox.send_when_durable(sender, promise)
 
     def _answer_fetch(self, sender: int, message: Fetch) -> None:
-        """Give a candidate what it lacks of our history, which does not change meanwhile (F4)."""
+        """Send a candidate the next piece of this log, which does not change meanwhile (F4)."""
         log = self._log
         if self._is_adopted:
             return
@@ -265,26 +260,26 @@ class FollowerRole(Role):
     # Time and connections
 
     def tick(self) -> Change | None:
-        """Stand for election when the leader has been silent for long."""
+        """Hold a pre-vote once the leader has been silent for the election timeout."""
         if self._node.now_ms < self.deadline_ms:
             return None
         self._leader = None
         return self._hold_pre_vote(
-            succeeds=0 if self._poll is None else self._poll.message.succeeds
+            succeeds=0 if self._pre_vote is None else self._pre_vote.message.succeeds
         )
 
     def forgive_pause(self) -> None:
-        """Read the inbox before judging the leader."""
+        """Allow two heartbeat intervals for the messages that arrived during the pause."""
         grace_ms = 2 * self._node.settings.heartbeat_ms
         self.deadline_ms = max(self.deadline_ms, self._node.now_ms + grace_ms)
 
     def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002 - its replies tell
         """Ask a voter that was out of reach."""
-        if self._poll is not None:
-            self._poll.send_to(peer)
+        if self._pre_vote is not None:
+            self._pre_vote.send_to(peer)
 
     def disconnected(self, peer: int) -> Change | None:
-        """Stand soon when the connection to the leader is gone."""
+        """Hold a pre-vote soon if the connection to the leader is gone."""
         if peer == owner_of(self.epoch):
             self._leader = None
             stagger_ms = min(STAGGER_MS_MAX, self._node.settings.heartbeat_ms)
@@ -293,7 +288,7 @@ class FollowerRole(Role):
         return None
 
     def take_snapshot(self, snapshot: InstalledSnapshot) -> bool:
-        """Use a received snapshot, unless the log goes that far without it."""
+        """Install a received snapshot if the log lacks its last entry; tell whether it did."""
         journal = self._journal
         if snapshot.index <= journal.commit_index:
             return False
@@ -304,26 +299,26 @@ class FollowerRole(Role):
             journal.install(snapshot)
         journal.commit(snapshot.index)
         self._history = None
-        self._owes_ack = True
+        self._needs_ack = True
         if not self._is_adopted and self._leader is not None:
             promise = self._promise(answered_round=0)
             self._node.outbox.send_when_durable(self._leader, promise)
         return is_needed
 
     def _is_ahead(self, snapshot: InstalledSnapshot) -> bool:
-        """Whether a later leader has committed a snapshot that our log lacks.
+        """Tell whether a snapshot that the adopted log lacks was committed in a later epoch.
 
-        An adopted log holds what earlier ones have committed, as far as it goes. Who lacks its
-        state may be sent such a tree by a leader that follows another one by now.
+        An adopted log agrees with all that earlier epochs committed. But a replica that needs a new
+        tree may get it from a former leader, which by now follows a later one.
         """
         is_later = snapshot.epoch > self.epoch or snapshot.index <= self._log.last.index
         return self._is_adopted and is_later
 
     def flush(self) -> None:
-        """Acknowledge what this batch of input brought, once it is durable (F3)."""
-        if not self._owes_ack:
+        """Acknowledge the entries of this batch of input once they are durable (F3)."""
+        if not self._needs_ack:
             return
-        tells_all, self._owes_ack, self._owes_all = self._owes_all, False, False
+        tells_all, self._needs_ack, self._acks_to_all = self._acks_to_all, False, False
         if self._leader is None:
             return
         disk_id = self._node.settings.disk_id
@@ -335,34 +330,34 @@ class FollowerRole(Role):
         else:
             self._node.outbox.send(self._leader, Ack(self.epoch, disk_id, -1, gathered))
 
-    def _succeed(self, epoch: int) -> Change | None:
-        """Stand at the leader's word; it repeats that until somebody does."""
+    def _take_over(self, epoch: int) -> Change | None:
+        """Hold a pre-vote because the leader asks for it. The leader repeats its request."""
         self._node.handed_over = epoch
-        self._called_ms = self._node.now_ms
-        if self._poll is None or self._poll.message.succeeds != epoch:
+        self._asked_ms = self._node.now_ms
+        if self._pre_vote is None or self._pre_vote.message.succeeds != epoch:
             return self._hold_pre_vote(succeeds=epoch)
-        self._poll.send()
+        self._pre_vote.send()
         return None
 
     def _hold_pre_vote(self, succeeds: int) -> Change | None:
-        """Hold a pre-vote; a new one replaces the last, whose replies may be out of date."""
+        """Begin a new pre-vote. It replaces the last one, whose replies may be out of date."""
         node = self._node
         if not node.may_stand:
             self.deadline_ms = node.now_ms + node.settings.election_ms
             return None
-        if self._poll is None:
+        if self._pre_vote is None:
             self._patience_ms = node.draw_patience_ms()
             self._retry_ms = node.settings.heartbeat_ms
-        self._poll = PreVoteRound(node, succeeds)
-        if self._poll.is_won:
+        self._pre_vote = PreVoteRound(node, succeeds)
+        if self._pre_vote.is_won:
             return Stand()
-        self._poll.send()
+        self._pre_vote.send()
         self.deadline_ms = node.now_ms + node.draw(self._retry_ms // 2, self._retry_ms)
         self._retry_ms = min(2 * self._retry_ms, node.settings.election_ms)
         return None
 
     def _take_reply(self, sender: int, reply: PreVoteReply) -> Change | None:
-        if self._poll is None:
+        if self._pre_vote is None:
             return None
-        self._poll.take(sender, reply)
-        return Stand() if self._poll.is_won else None
+        self._pre_vote.take(sender, reply)
+        return Stand() if self._pre_vote.is_won else None

@@ -1,8 +1,7 @@
-"""Partial history: another replica's history on its way, until it is whole.
+"""Another replica's history, gathered in memory until it is complete.
 
-It begins where the other's log and ours agree, and grows by entries whose chain follows. So what
-comes twice, late or out of order is told apart, and what is gathered is always one unbroken piece
-of the one log that ends at its last entry.
+The history starts where the other log and this replica's agree, and accepts only entries whose
+chain follows. So it is one unbroken piece of one log, even if messages come twice or out of order.
 """
 
 from collections.abc import Sequence
@@ -13,7 +12,7 @@ from coord.consensus.messages import LogPrefix
 
 
 class PartialHistory:
-    """A piece of history that follows a place which our log holds."""
+    """Consecutive entries that follow a prefix of this replica's log."""
 
     def __init__(self, start: LogPrefix) -> None:
         self.start = start
@@ -22,7 +21,7 @@ class PartialHistory:
         self.size = 0
 
     def offer(self, before: LogPrefix, entries: Sequence[LogEntry]) -> None:
-        """Take the entries that follow what is here; leave it as it is when they do not."""
+        """Add those entries that continue the history; ignore the others."""
         if before.index > self.tip.index:
             return
         for entry in whole_run(self.tip, entries[self.tip.index - before.index :]):
@@ -31,7 +30,7 @@ class PartialHistory:
             self.tip = LogPrefix(entry.index, entry.chain)
 
     def take_until(self, index: int) -> list[LogEntry]:
-        """Hand over the first entries, up to an index."""
+        """Remove and return the entries up to an index."""
         count = 0
         for entry in self.entries:
             if entry.index > index:
@@ -44,7 +43,7 @@ class PartialHistory:
 
 
 def whole_run(after: LogPrefix, entries: Sequence[LogEntry]) -> Sequence[LogEntry]:
-    """Return the entries, up to the first that is damaged or does not follow the one before."""
+    """Return the entries before the first one that is damaged or does not follow."""
     index, chain = after.index, after.chain
     for count, entry in enumerate(entries):
         index += 1

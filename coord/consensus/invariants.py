@@ -1,7 +1,7 @@
-"""What must be true, checked where it would break.
+"""The check for the numbered rules of the consensus modules.
 
-A broken rule means that memory, the disk or this code is wrong: the replica must stop, for whatever
-it did next could lose an acknowledged write. So the check is no `assert`, which -O removes.
+A broken rule means that memory, the disk or this code is wrong. The replica must then stop, or it
+could lose an acknowledged write. The check is no `assert`, because `python -O` removes those.
 """
 
 

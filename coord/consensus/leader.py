@@ -1,28 +1,26 @@
-"""Leader: replicates its history, then commits, confirms reads, and knows when to stop.
+"""Leader: replicates its history, commits entries, confirms reads, and hands over.
 
-Rules:
-
-L1. It begins with promises of an election quorum and the best history among them; its first own
-    entry ends the initial history. History, that entry and the epoch are stored in one transaction.
-L2. It is established once a replication quorum has stored the initial history together with the
-    epoch; before that nothing is committed, proposed or confirmed. While it is not known that the
-    first entry is committed, that takes all voters.
-L3. An entry is committed when a replication quorum has stored it in this epoch, and all before it.
-    The leader's own disk counts after its own write only, and need not be in the quorum.
-L4. It serves as long as it hears a replication quorum. Without one it stops, and says so in its
-    heartbeats, so that others stop waiting for it; but it keeps its epoch, and goes on when it
-    hears a replication quorum again before another was elected. That no election quorum is left
-    is no reason to stop: nobody could take over.
-L5. A member that promised a later epoch can never follow this one. The leader then seeks an epoch
-    of its own above it, if a pre-vote shows that it would be elected.
-L6. A read is confirmed by answers, to a heartbeat sent after it, of a set that meets every
-    election quorum. It sees all that was committed anywhere: a follower may know of more than the
-    leader (F7), but of nothing that the leader's disk was not said to have.
-L7. A configuration is proposed by an established leader, and only when the change before it is
-    over. Once one that changes who counts is committed, a second entry ends the change; members
-    that it removes are told of it. A leader that is removed leads on until then, and hands over.
-L8. So does one whose disk stands still while others commit, once its memory is full of what it has
-    to store: it takes no write any more. Those others must be able to elect one of them.
+L1. The leader begins with the promises of an election quorum and the best history among them. It
+    appends one entry of its own, which ends its *initial history*, and stores that history and the
+    epoch in one transaction.
+L2. The leader is *established* once a replication quorum has stored the initial history and the
+    epoch. Before that it commits, proposes and confirms nothing. Until the ensemble's very first
+    entry is known to be committed, all voters must store that history.
+L3. An entry is committed when a replication quorum has stored the log up to it in this epoch. The
+    leader's own disk counts only after its write, and need not be in the quorum.
+L4. The leader serves while a replication quorum answers it, even if no election quorum is left.
+    Otherwise it stops serving and says so in its heartbeats, so that the followers may elect
+    another. It keeps its epoch, and resumes if the quorum returns before an election.
+L5. A member that has promised a later epoch can never follow this one. The leader then stands for a
+    still higher epoch, if a pre-vote shows that it would win.
+L6. A read is confirmed when a set that meets every election quorum has answered a heartbeat sent
+    after the read. A follower may commit before the leader does (F7), but never beyond what the
+    leader has announced as stored. So the read waits for the announced entries too.
+L7. Only an established leader proposes a configuration, and only when the previous change is over.
+    When a joint configuration is committed, the leader appends the final entry, and sends it to the
+    removed members too. A removed leader leads until that is committed, and then hands over.
+L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory, so
+    that it accepts no writes. It does so only if the voters with working disks can elect a leader.
 """
 
 from collections import deque
@@ -54,12 +52,11 @@ from coord.consensus.settings import IDLE_HEARTBEATS
 
 
 class ReadIndex:
-    """The read barriers of one leader, which wait for a fresh confirmation that it still leads.
+    """The read barriers that wait for proof that the leader still leads (L6).
 
-    A heartbeat that was sent after a barrier was asked for, and was answered by a set that meets
-    every election quorum, shows that no later leader had begun by then: so all that was
-    acknowledged before the barrier is within the commit index noted with it. One round serves all
-    that wait, and a barrier that is asked for while a round is under way waits for the next one.
+    The answers to a later heartbeat prove that no newer leader existed when the read arrived. So
+    the index noted with the barrier covers every write acknowledged before the read. One heartbeat
+    serves all waiting barriers; a barrier that arrives while it is in flight waits for the next.
     """
 
     def __init__(self) -> None:
@@ -67,26 +64,26 @@ class ReadIndex:
         self._asked: deque[tuple[int, int, int]] = deque()
 
     def add(self, token: int, commit_index: int) -> None:
-        """Ask for a confirmation from now on."""
+        """Add a barrier, which the next heartbeat will serve."""
         self._waiting.append((token, commit_index))
 
     @property
     def is_waiting(self) -> bool:
-        """Some barrier is not confirmed yet."""
+        """Whether any barrier is unconfirmed."""
         return bool(self._asked or self._waiting)
 
     @property
     def needs_round(self) -> bool:
-        """A heartbeat should be sent at once: some wait, and none is under way for others."""
+        """Whether to send a heartbeat at once: barriers wait, and none is in flight for others."""
         return bool(self._waiting) and not self._asked
 
     def ask(self, current_round: int) -> None:
-        """Note that a heartbeat goes out now: it serves all that wait."""
+        """Note that the heartbeat with this number goes out now, for all barriers that wait."""
         self._asked.extend((current_round, token, index) for token, index in self._waiting)
         self._waiting.clear()
 
     def confirm(self, reached_round: int) -> list[tuple[int, int]]:
-        """Return (token, index) of the barriers which are served by an answered round."""
+        """Remove and return (token, index) of the barriers that an answered heartbeat confirms."""
         served: list[tuple[int, int]] = []
         while self._asked and self._asked[0][0] <= reached_round:
             _, token, index = self._asked.popleft()
@@ -94,7 +91,7 @@ class ReadIndex:
         return served
 
     def fail(self) -> list[int]:
-        """Return the tokens of all that wait: the leadership is over."""
+        """Remove all barriers and return their tokens."""
         tokens = [token for _, token, _ in self._asked] + [token for token, _ in self._waiting]
         self._asked.clear()
         self._waiting.clear()
@@ -102,17 +99,17 @@ class ReadIndex:
 
 
 ENSEMBLE_MAX: Final = (1 << 62) - 1
-"""Ensemble numbers are drawn from 1 to this where none is given."""
+"""If the settings name no ensemble number, the founder draws one up to this."""
 BEHIND_MAX: Final = 1000
-"""A member that lacks no more entries than this has caught up: it stores them in a moment."""
+"""A member counts as caught up if it lacks at most this many entries."""
 
 
 class ChangeRefusedError(Exception):
-    """A configuration cannot be proposed now; a few words that say why."""
+    """A configuration cannot be proposed now; the text says why."""
 
 
 class LeaderRole(Role):
-    """The owner of an epoch, with the promises to lead in it."""
+    """The elected owner of an epoch: what it knows of each disk, its reads, and its hand-over."""
 
     name: ClassVar[RoleName] = RoleName.LEADER
 
@@ -121,43 +118,41 @@ class LeaderRole(Role):
         self._journal = node.journal
         self._log = node.journal.log
         self.epoch = node.journal.promised
-        self.is_resigning = False
-        self._is_established = False
+        self.is_resigning = self._is_established = False
         self._is_quorate = True
         self._begin_history(lead)
         self._initial = self._log.last.index
         self._replication = Replication(node, self.epoch, self._initial)
         self.progress = self._replication.progress
-        self._births = {node.settings.id: node.settings.disk_id}
+        self._disk_ids = {node.settings.id: node.settings.disk_id}
         self._stored: dict[Disk, int] = {}
         self._contact_ms: dict[Disk, int] = {}
         self._answered: dict[Disk, int] = {}
-        self._is_first = self._journal.commit_index == 0
+        self._is_founding = self._journal.commit_index == 0
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._round = 0
-        # When it sent the last heartbeat that was due, and until when they may have been rare.
+        # When the last periodic heartbeat left, and until when an idle pace may delay answers.
         self._beat_ms = self._idle_ms = node.now_ms
         self._barriers = ReadIndex()
-        self._shown = 0
-        """So far our disk has the log, as others were told."""
+        self._announced = 0
+        """The highest index that the leader has announced as stored on its own disk (L6)."""
         self._announced_until = 0
         self._renewal: PreVoteRound | None = None
         self._heir = 0
-        """Who alone is to lead next; 0: anybody."""
-        self._called: Disk | None = None
-        """Who was told to stand last."""
-        self._in_vain: set[Disk] = set()
-        """Who was told to, and does not lead."""
-        self._lenient_ms = self._resign_ms = self._catch_up_ms = node.now_ms
-        # When our disk had stored something last, or all that others have.
-        self.disk_ms = node.now_ms
+        """The only replica that may take over; 0 for any voter."""
+        self._last_asked: Disk | None = None
+        self._asked_in_vain: set[Disk] = set()
+        """The disks that were asked to take over and did not."""
+        self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
+        # When the leader's disk last finished a write, or held all committed entries (L8).
+        self._disk_ms = node.now_ms
         for peer, promise in lead.promises.items():
             self.receive(peer, promise)
         self._beat()
 
     def _begin_history(self, lead: Lead) -> None:
-        """Adopt the best history and end it with an entry of our own (L1)."""
+        """Adopt the best history and append the first entry of this epoch (L1)."""
         node, journal = self._node, self._journal
         disk_ids = {peer: promise.disk_id for peer, promise in lead.promises.items()}
         disk_ids[node.settings.id] = node.settings.disk_id
@@ -187,33 +182,33 @@ class LeaderRole(Role):
 
     @property
     def leader(self) -> int | None:
-        """Ourselves."""
+        """This replica."""
         return self._node.settings.id
 
     @property
     def is_established(self) -> bool:
-        """The initial history is committed (L2), and a replication quorum is in contact (L4)."""
+        """Whether the initial history is committed (L2) and a replication quorum answers (L4)."""
         return self._is_established and self._is_quorate
 
     @property
     def hears_leader(self) -> bool:
-        """It is one, as long as it can commit."""
+        """Whether this leader can still commit."""
         return self._is_quorate
 
     @property
     def contact_ms(self) -> int:
-        """When it is certain that nobody else had begun to lead; -1 when at no time."""
+        """The latest time at which certainly no newer leader existed; -1 for none."""
         positions = {**self._contact_ms, self._node.disk: self._node.now_ms}
         return checks.read_confirmation_reaches(self._node.membership, positions)
 
     @property
     def accepts(self) -> bool:
-        """Proposals are welcome."""
+        """Whether the leader takes proposals."""
         return self.is_established and not self.is_resigning
 
     @property
     def peers(self) -> tuple[PeerStatus, ...]:
-        """What is known of the other members."""
+        """What the leader knows of the other members."""
         membership = self._node.membership
         return tuple(
             PeerStatus(
@@ -222,22 +217,22 @@ class LeaderRole(Role):
                 voted=progress.voted,
                 flow=progress.flow,
                 contact_ms=progress.contact_ms,
-                counts=membership.counts(peer, self._births.get(peer, -1)),
-                disk_id=self._births.get(peer, 0),
+                counts=membership.counts(peer, self._disk_ids.get(peer, -1)),
+                disk_id=self._disk_ids.get(peer, 0),
             )
             for peer, progress in self.progress.items()
         )
 
     @property
     def has_room(self) -> bool:
-        """More may be proposed: others commit without this disk, but its queue is in memory."""
+        """Whether memory allows more proposals. Entries stay there until committed and stored."""
         limit = self._node.settings.limits.uncommitted
         return self._uncommitted_bytes < limit and self._log.unstored_bytes < limit
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
         require(self.is_established, "L2: nothing is proposed before the leader is established")
-        return self._note(self._journal.append_new(EntryKind.OPERATIONS, payload))
+        return self._track(self._journal.append_new(EntryKind.OPERATIONS, payload))
 
     def change(self, configuration: Configuration) -> int:
         """Append a configuration and return its index (L7); raises ChangeRefusedError."""
@@ -246,7 +241,7 @@ class LeaderRole(Role):
             raise ChangeRefusedError("another change is under way")
         if reason := self.why_not(configuration):
             raise ChangeRefusedError(reason)
-        index = self._note(self._journal.append_configuration(configuration))
+        index = self._track(self._journal.append_configuration(configuration))
         self._replication.follow_members()
         return index
 
@@ -255,24 +250,24 @@ class LeaderRole(Role):
         self._announced_until = until
 
     def why_not(self, configuration: Configuration) -> str:
-        """Say which voters are missing to a replication quorum of a configuration; "": none.
+        """Say which voters a replication quorum of the configuration lacks; "" for none.
 
-        Those count that answer and have caught up: once the change is begun, nothing is committed
-        without them, and it cannot be taken back.
+        Only voters that answer and have caught up count. A change cannot be taken back, and once it
+        has begun nothing is committed without that quorum.
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
         since_ms = self._node.now_ms - self._node.settings.election_ms
         least = self._log.last.index - BEHIND_MAX
-        near = {
+        caught_up = {
             disk
             for disk, at_ms in self._contact_ms.items()
             if at_ms > since_ms and self._stored.get(disk, -1) >= max(least, self._initial)
             if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
         }
-        missing = voters.system.missing_for_replication(voters.among({self._node.disk, *near}))
+        missing = voters.system.missing_for_replication(voters.among({self._node.disk, *caught_up}))
         return f"it could not replicate: {missing} is missing or behind" if missing else ""
 
-    def _note(self, entry: LogEntry) -> int:
+    def _track(self, entry: LogEntry) -> int:
         size = len(entry.payload) + ENTRY_OVERHEAD
         self._uncommitted.append((entry.index, size))
         self._uncommitted_bytes += size
@@ -281,12 +276,12 @@ class LeaderRole(Role):
     def barrier(self, token: int) -> None:
         """Confirm a read (L6)."""
         require(self.is_established, "L2: no read is confirmed before the leader is established")
-        self._barriers.add(token, max(self._journal.commit_index, self._shown))
+        self._barriers.add(token, max(self._journal.commit_index, self._announced))
 
     def resign(self, heir: int = 0) -> None:
-        """Propose nothing more, and tell the most caught-up voter to stand; give up in the end.
+        """Stop proposing, and ask `heir` or else the most caught-up voter to take over.
 
-        `heir`: it and no other.
+        The leader resumes if nobody has taken over after two election timeouts.
         """
         if self._node.membership.other_voters and (not self.is_resigning or heir != self._heir):
             self.is_resigning = True
@@ -303,7 +298,7 @@ class LeaderRole(Role):
             return None
         match message:
             case Ack():
-                if self._is_of_this_disk(progress, message.disk_id):
+                if self._accept_disk(progress, message.disk_id):
                     progress.report(message.stored, message.gathered)
                     self._count(progress, message.disk_id)
             case HeartbeatReply():
@@ -320,35 +315,30 @@ class LeaderRole(Role):
                 pass
         return None
 
-    def _is_of_this_disk(self, progress: Progress, disk_id: int) -> bool:
-        """Tell whether a report speaks of the member's present disk; a lost disk takes all back."""
+    def _accept_disk(self, progress: Progress, disk_id: int) -> bool:
+        """Note a member's disk id; return False for a late report from its lost disk."""
         peer = progress.peer
-        known = self._births.setdefault(peer, disk_id)
+        known = self._disk_ids.setdefault(peer, disk_id)
         if disk_id == known:
             return True
-        if self._node.membership.counts(peer, disk_id) and not self._node.membership.counts(
-            peer, known
-        ):
-            return False  # from before the loss
-        self._change_disk(progress, disk_id)
+        membership = self._node.membership
+        if membership.counts(peer, disk_id) and not membership.counts(peer, known):
+            return False
+        self._disk_ids[peer] = disk_id
+        for position in (self._stored, self._contact_ms, self._answered):
+            position.pop((peer, known), None)
+        progress.forget()
         return True
 
-    def _change_disk(self, progress: Progress, disk_id: int) -> None:
-        gone = progress.peer, self._births[progress.peer]
-        self._births[progress.peer] = disk_id
-        for position in (self._stored, self._contact_ms, self._answered):
-            position.pop(gone, None)
-        progress.forget()
-
     def _count(self, progress: Progress, disk_id: int) -> None:
-        """Count what a disk stored, and commit what thereby is (L2, L3)."""
+        """Count what a disk has stored, and advance the commit index (L2, L3)."""
         disk = progress.peer, disk_id
         if progress.stored > self._stored.get(disk, -1):
             self._stored[disk] = progress.stored
             self._advance()
 
     def _take_answer(self, progress: Progress, message: HeartbeatReply) -> None:
-        if not self._is_of_this_disk(progress, message.disk_id):
+        if not self._accept_disk(progress, message.disk_id):
             return
         progress.answer(message)
         base = self._log.base.index
@@ -361,8 +351,8 @@ class LeaderRole(Role):
         self._count(progress, message.disk_id)
 
     def _take_promise(self, progress: Progress, promise: Promise) -> None:
-        """Send a member that has not adopted our epoch what it lacks of our history."""
-        if not self._is_of_this_disk(progress, promise.disk_id):
+        """Begin to send the history to a member that has not adopted this epoch."""
+        if not self._accept_disk(progress, promise.disk_id):
             return
         if progress.is_adopted or progress.has_begun_since(promise):
             return
@@ -371,7 +361,7 @@ class LeaderRole(Role):
     def _advance(self) -> None:
         membership = self._node.membership
         if not self._is_established:
-            if self._is_first and not checks.founding_suffices(membership, self._stored):
+            if self._is_founding and not checks.founding_suffices(membership, self._stored):
                 return
             if not checks.synchronisation_suffices(membership, self._stored, self._initial):
                 return
@@ -380,70 +370,74 @@ class LeaderRole(Role):
             self._journal.commit(checks.commit_reaches(membership, self._stored))
             if self._node.membership is membership:
                 break
-            # A configuration is committed: the quorums of the one before it are needed no more.
+            # A configuration was committed, so its predecessor's quorums are no longer needed.
             membership = self._node.membership
         if self._journal.configurations.needs_final_entry:
             newest = self._journal.configurations.newest
             assert newest is not None
-            self._note(self._journal.append_configuration(newest.alone))
+            self._track(self._journal.append_configuration(newest.alone))
         queue = self._uncommitted
         while queue and queue[0][0] <= self._journal.commit_index:
             self._uncommitted_bytes -= queue.popleft()[1]
 
+    def note_disk_progress(self) -> None:
+        """Note that the leader's disk does not hang (L8)."""
+        self._disk_ms = self._node.now_ms
+
     def stored(self) -> Change | None:
-        """Count our own disk, once it holds the epoch (L3)."""
-        self.disk_ms = self._node.now_ms
+        """Count the leader's own disk once it holds the epoch (L3)."""
+        self._disk_ms = self._node.now_ms
         if self._journal.durable.current_epoch == self.epoch:
             self._stored[self._node.disk] = self._log.durable_index
             self._advance()
-            self._show_stored()
+            self._send_own_ack()
         return None
 
-    def _show_stored(self) -> None:
-        """Tell what our disk has to those who count it: with their own (F7), or others' (F8)."""
+    def _send_own_ack(self) -> None:
+        """Tell the followers that count commits themselves how far this disk is (F7, F8)."""
         index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
             return
         message = Ack(self.epoch, self._node.settings.disk_id, stored=index, gathered=index)
         is_awaited = self._announced_until > self._journal.commit_index
         for progress in self.progress.values():
-            completes = self._completes(progress.peer)
+            completes = self._commits_with(progress.peer)
             if progress.flow is Flow.ENTRIES and (completes or is_awaited):
                 self._node.outbox.send(progress.peer, message)
-                self._shown = index
+                self._announced = index
                 if completes:
                     progress.told_stored = index
 
-    def _completes(self, peer: int) -> bool:
-        """Tell whether our disk and a member's are a replication quorum, and it counts that."""
-        disk = peer, self._births.get(peer, -1)
+    def _commits_with(self, peer: int) -> bool:
+        """Tell whether a member counts commits, and its disk and the leader's suffice (F7)."""
+        disk = peer, self._disk_ids.get(peer, -1)
         is_enough = checks.pair_commits(self._node.membership, self._node.disk, disk)
         return is_enough and peer in self._node.counting
 
     # Time and connections
 
     def tick(self) -> Change | None:
-        """Send heartbeats; see whether a replication quorum answers them (L4)."""
+        """Send heartbeats, check that a replication quorum answers (L4), and resign if needed."""
         node = self._node
         if node.now_ms < self.deadline_ms:
             return None
         self._judge_contact()
         if self.is_resigning and node.now_ms >= self._catch_up_ms + node.settings.election_ms:
             self.is_resigning = False
-            if self._called is not None:
-                self._in_vain.add(self._called)
+            if self._last_asked is not None:
+                self._asked_in_vain.add(self._last_asked)
         if node.journal.configurations.may_change and not node.membership.is_voter:
-            self.resign()  # a change has removed this replica, and is over (L7)
-        if not self.is_resigning and self._stands_still():
+            self.resign()  # a finished change has removed this replica (L7)
+        if not self.is_resigning and self._disk_hangs():
             self.resign()  # L8
         if not self.is_resigning and any(p.is_fenced for p in self.progress.values()):
             self._renew()
         self._beat()
         is_won = self._renewal is not None and self._renewal.is_won
-        return Stand() if is_won else None  # at once where nobody else votes
+        return Stand() if is_won else None  # a single voter wins at once
 
     def pace(self, interval_ms: int) -> None:
-        """Send the next heartbeat so long after the last one."""
+        """Send the next heartbeat this long after the last one."""
         self.deadline_ms = self._beat_ms + interval_ms
         if interval_ms > self._node.settings.heartbeat_ms:
             self._idle_ms = self._node.now_ms + self._node.settings.election_ms
@@ -456,28 +450,28 @@ class LeaderRole(Role):
         return node.now_ms - heartbeats * node.settings.heartbeat_ms
 
     def forgive_pause(self) -> None:
-        """Read the inbox before judging who is in contact."""
-        self.disk_ms = self._node.now_ms
+        """Allow one election timeout for the answers that arrived during the pause."""
+        self._disk_ms = self._node.now_ms
         if self._is_quorate:
-            self._lenient_ms = self._node.now_ms
+            self._grace_ms = self._node.now_ms
 
     def connected(self, peer: int, disk_id: int) -> None:
-        """Ask a member what it has."""
-        if peer in self.progress and self._is_of_this_disk(self.progress[peer], disk_id):
+        """Ask the member where its log ends."""
+        if peer in self.progress and self._accept_disk(self.progress[peer], disk_id):
             self.progress[peer].pause()
             self._node.outbox.send(peer, self._heartbeat_message())
 
     def disconnected(self, peer: int) -> Change | None:
-        """Send a member no entries until it is back."""
+        """Send the member no entries until it is back."""
         if peer in self.progress:
             self.progress[peer].pause()
         return None
 
     def transfer_ended(self, peer: int) -> None:
-        """Learn from the member what it has, now that its snapshot came or failed."""
+        """Wait for the member's next report, now that its snapshot has arrived or failed."""
         if peer in self.progress and self.progress[peer].flow is Flow.SNAPSHOT:
             self.progress[peer].pause()
-            # What it said in this round, before the end, would have it sent another one.
+            # A report earlier in this batch of input may have asked for a second snapshot.
             asked = self._node.outbox.snapshots
             asked[:] = [each for each in asked if each.peer != peer]
 
@@ -487,28 +481,28 @@ class LeaderRole(Role):
 
     def _judge_contact(self) -> None:
         node = self._node
-        is_lenient = self._lenient_ms > node.now_ms - node.settings.election_ms
-        in_contact = {node.disk, *self._near()}
-        self._is_quorate = is_lenient or checks.keeps_leading(node.membership, in_contact)
+        has_grace = self._grace_ms > node.now_ms - node.settings.election_ms
+        in_contact = {node.disk, *self._in_contact()}
+        self._is_quorate = has_grace or checks.keeps_leading(node.membership, in_contact)
         if not self._is_quorate:
             node.outbox.failed.extend(self._barriers.fail())
 
-    def _near(self) -> set[Disk]:
-        """Return the other disks that were heard lately."""
+    def _in_contact(self) -> set[Disk]:
+        """Return the other disks that have answered within the election timeout."""
         since_ms = self._node.now_ms - self._node.settings.election_ms
         return {disk for disk, at_ms in self._contact_ms.items() if at_ms > since_ms}
 
-    def _stands_still(self) -> bool:
-        """Tell whether our disk hangs, so that we take no writes, and others can elect (L8).
+    def _disk_hangs(self) -> bool:
+        """Tell whether this disk blocks writes, and the others can elect a leader (L8).
 
-        Their disks must not hang, too: to promise takes one that works.
+        Only voters that have stored all committed entries count: a promise needs a working disk.
         """
         node, committed = self._node, self._journal.commit_index
         if self._log.durable_index >= committed:
-            self.disk_ms = node.now_ms
-        is_late = node.now_ms - self.disk_ms > node.settings.election_ms
+            self._disk_ms = node.now_ms
+        is_late = node.now_ms - self._disk_ms > node.settings.election_ms
         is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
-        able = {disk for disk in self._near() if self._stored.get(disk, -1) >= committed}
+        able = {disk for disk in self._in_contact() if self._stored.get(disk, -1) >= committed}
         return is_late and is_full and checks.promise_suffices(node.membership, able)
 
     def _renew(self) -> None:
@@ -518,7 +512,7 @@ class LeaderRole(Role):
         self._renewal.send()
 
     def _beat(self) -> None:
-        """Send the heartbeat that is due. Those that confirm reads do not put off the next tick."""
+        """Send the periodic heartbeat. Heartbeats that confirm reads do not postpone it."""
         self._beat_ms = self._node.now_ms
         self.pace(self._node.settings.heartbeat_ms)
         self._heartbeat()
@@ -547,7 +541,7 @@ class LeaderRole(Role):
     # Sending
 
     def flush(self) -> None:
-        """Send what is new to whoever has room, tell of commits, confirm reads, hand over."""
+        """Send new entries and commits, confirm reads, and go on with a hand-over."""
         self._replication.follow_members()
         if self._barriers.needs_round:
             self._heartbeat()
@@ -560,7 +554,7 @@ class LeaderRole(Role):
             self._hand_over()
 
     def _hand_over(self) -> None:
-        """Tell the voter that has most of our log to stand; wait a while for one that has all."""
+        """Ask the most caught-up voter to stand: once it has the whole log, or after a timeout."""
         now_ms, settings = self._node.now_ms, self._node.settings
         since_ms = now_ms - settings.election_ms
         heirs = [
@@ -571,13 +565,13 @@ class LeaderRole(Role):
             and self._node.membership.counts(*disk)
             and self._contact_ms.get(disk, -1) > since_ms
         ]
-        if self._in_vain.issuperset(heirs):
-            self._in_vain.clear()
-        untried = [disk for disk in heirs if disk not in self._in_vain]
+        if self._asked_in_vain.issuperset(heirs):
+            self._asked_in_vain.clear()
+        untried = [disk for disk in heirs if disk not in self._asked_in_vain]
         best = max(untried, key=lambda disk: self._stored[disk], default=None)
         if best is None:
             return
         if self._stored[best] >= self._log.last.index or now_ms >= self._catch_up_ms:
-            self._called = best
+            self._last_asked = best
             self._node.outbox.send(best[0], TimeoutNow(self.epoch))
             self._resign_ms = now_ms + 2 * settings.heartbeat_ms

@@ -1,13 +1,12 @@
-"""The log: entries, the hard state beside them, and how stored entries are read.
+"""The log's records: entries, positions, and the hard state that is stored beside them.
 
-Rules:
-
-1. Entries stand at consecutive indexes from 1; `chain` covers an entry and the chain before it, so
-   two logs with one chain at one index are one log up to there.
-2. An entry is made once, by the owner of its epoch; (epoch, index) names it.
-3. `current_epoch <= promised`, both never fall, and `commit_index` never falls.
-4. `reach` says where the log ended, beside the log: so damage is never taken for an end. While the
-   log ends before it, in the same current epoch, the replica owes entries: see `repair`.
+1. Entries have consecutive indexes from 1. An entry's `chain` is a checksum over the entry and the
+   previous chain. So two logs with the same chain at an index are equal up to that index.
+2. Only the owner of an epoch makes its entries, each once, so (epoch, index) names an entry. On the
+   fast path only the chain does.
+3. `current_epoch <= promised`. Neither ever falls, and neither does `commit_index`.
+4. `reach` records where the log ended, so that damage is never mistaken for the end. A replica
+   whose log ends before `reach` in the same current epoch owes entries: see `repair`.
 """
 
 from enum import IntEnum
@@ -35,47 +34,42 @@ class LogEntry:
     """One slot of the log."""
 
     index: jute.Long
-    """Position, from 1."""
     epoch: jute.Long
-    """The epoch in which a leader made it."""
+    """The epoch in which the entry was made."""
     kind: jute.Int
     """An EntryKind."""
     chain: jute.Unsigned
     """Checksum over this entry and all before it."""
     payload: jute.Bytes
-    """What it carries; b"" for an empty one."""
 
 
 @record
 class LogPosition:
-    """A place in a log, and the chain there: the log up to it is thereby known."""
+    """The position just after an entry: that entry's index, epoch and chain."""
 
     index: int
-    """The place just after this entry; 0 is before the first."""
     epoch: int
-    """Epoch of that entry; 0 before the first."""
     chain: int
-    """Chain of that entry; 0 before the first."""
 
 
 ORIGIN = LogPosition(0, 0, 0)
-"""The place before the first entry."""
+"""The position before the first entry."""
 
 
 @record
 class VoteState:
-    """What a replica must remember of windows, in its current epoch; see `windows`."""
+    """Fast path only: what a replica remembers of the windows of its current epoch."""
 
     behind: LogPosition = ORIGIN
-    """Where the log ends, if votes follow it; else ORIGIN."""
+    """Where the log ends, if votes follow it on the disk; else ORIGIN."""
     window: int = 0
-    """The window that it voted in last."""
+    """The last window that the replica has joined."""
     closed: int = 0
-    """It votes in no window up to this one."""
+    """The replica votes in no window up to this one."""
 
 
 NO_VOTES: Final = VoteState()
-"""Of a replica that has not voted in its current epoch."""
+"""The state of a replica that has not voted in its current epoch."""
 
 
 @record
@@ -83,17 +77,16 @@ class HardState:
     """What a replica must remember beside its entries."""
 
     promised: int = 0
-    """No leader of an epoch below this is listened to; 0 when nothing was promised."""
+    """The replica ignores the leaders of all lower epochs; 0 before the first promise."""
     current_epoch: int = 0
-    """The epoch whose history the log is; 0 while it is empty."""
+    """The last epoch that the replica has adopted; 0 while the log is empty."""
     commit_index: int = 0
-    """Entries up to here are committed; may be behind the truth."""
+    """Entries up to here are committed; later ones may be too."""
     configuration_index: int = 0
     """Index of the newest configuration entry in the log; 0 when there is none."""
     reach: LogPosition = ORIGIN
-    """Where the log ended, or the votes behind it; where that is before, the rest was lost."""
+    """The last position written to the disk, votes included. A shorter log has lost its end."""
     votes: VoteState = NO_VOTES
-    """What `windows` must remember."""
 
 
 NOTHING_STORED: Final = HardState()
@@ -105,14 +98,14 @@ class LogReader(Protocol):
 
     @property
     def base(self) -> LogPosition:
-        """The place just below the first entry that is kept; ORIGIN when nothing was trimmed."""
+        """The position just below the first kept entry; ORIGIN when nothing was trimmed."""
 
     @property
     def last_index(self) -> int:
         """Index of the last durable entry; the base's when there is none."""
 
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
-        """Return entries from `first` on, at least one, until `last` or until the size is met."""
+        """Return at least one entry from `first` on; stop at `last` or at `bytes_max`."""
 
 
 _LINK = Struct(">QqqbI")  # previous chain, index, epoch, kind, length of the payload
@@ -126,37 +119,35 @@ def chain_after(chain: int, index: int, epoch: int, kind: int, payload: bytes) -
 
 
 def follows(chain: int, entry: LogEntry) -> bool:
-    """Tell whether an entry is whole and follows one with this chain."""
+    """Tell whether an entry is undamaged and follows an entry with this chain."""
     return entry.chain == chain_after(chain, entry.index, entry.epoch, entry.kind, entry.payload)
 
 
 def make_entry(before: LogPosition, epoch: int, kind: int, payload: bytes) -> LogEntry:
-    """Return the entry that follows a place in the log."""
+    """Return the entry that follows a position."""
     index = before.index + 1
     chain = chain_after(before.chain, index, epoch, kind, payload)
     return LogEntry(index, epoch, kind, chain, payload)
 
 
 def position_after(entry: LogEntry) -> LogPosition:
-    """Return the place just after an entry."""
+    """Return the position just after an entry."""
     return LogPosition(entry.index, entry.epoch, entry.chain)
 
 
 @record
 class DiskProgress:
-    """How far a disk has come; compared field by field. It never falls while the disk lives.
+    """How far a disk has come. It never falls, compared field by field.
 
-    Promises and current epochs only rise, and while the current epoch is the promised one the log
-    only grows. So a disk that stands lower than was once said of it is an older copy of that disk:
-    it has forgotten promises or entries that count, and its vote must not.
+    Both epochs only rise, and the log only grows while they are equal. So a disk that reports less
+    than it once did is an older copy. It has forgotten promises or entries, and must not vote.
     """
 
     promised: jute.Long
-    """The promised epoch."""
     current_epoch: jute.Long
-    """The epoch whose history the log is; -1: not said."""
+    """-1 if not reported."""
     last_index: jute.Long
-    """Where the log ends, or ended before damage; -1: not said."""
+    """Where the log ends, or ended before damage; -1 if not reported."""
 
     def is_beyond(self, other: "DiskProgress") -> bool:
         """Tell whether this disk has come further."""

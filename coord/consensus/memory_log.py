@@ -1,14 +1,11 @@
-"""The durable log in memory: for the test kit, and for the simulated ensemble of the console.
-
-Nothing is ever trimmed: nobody is so far behind that he needs a snapshot.
-"""
+"""A log in memory, for the test kit and the console's simulator. It never trims entries."""
 
 from coord.consensus.effects import Persist
 from coord.consensus.log import NOTHING_STORED, ORIGIN, HardState, LogEntry, LogPosition
 
 
 class MemoryLog:
-    """What outlives the process of one replica; a `LogReader`."""
+    """A `LogReader` that stands in for the disk of one replica."""
 
     def __init__(self) -> None:
         self.hard: HardState = NOTHING_STORED
@@ -16,16 +13,16 @@ class MemoryLog:
 
     @property
     def base(self) -> LogPosition:
-        """Part of `LogReader`: the log begins at its beginning."""
+        """The position before the first entry."""
         return ORIGIN
 
     @property
     def last_index(self) -> int:
-        """Part of `LogReader`."""
+        """The index of the last entry."""
         return len(self._entries)
 
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
-        """Part of `LogReader`."""
+        """Return at least one entry from `first` on; stop at `last` or at `bytes_max`."""
         assert 0 < first <= last <= self.last_index, "only what is in the log is read"
         found: list[LogEntry] = []
         size = 0

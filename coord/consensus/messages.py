@@ -1,8 +1,20 @@
-"""What replicas say to each other about the log: one record per message.
+"""The messages that replicas exchange about the log.
 
-Any message may be lost, repeated, late or out of order. Each is true for ever in the epoch that it
-names: an epoch has one owner and is used in one life of that owner, and the entries of its log
-never change. So a message from the past is either still true or names an epoch that is over.
+Any message may be lost, repeated, late or out of order. That is safe because a message stays true
+within the epoch that it names: one process owns the epoch, and never changes its entries.
+
+These fields mean the same in every message:
+
+- `ensemble`: the ensemble's number; 0 while the sender's log holds no configuration.
+- `epoch`: the epoch of the candidate or leader who sends the message, or who is answered.
+- `disk_id`: the sender's disk id.
+- `round`: the number of a heartbeat in its epoch, from 1.
+- `initial`: the last index of the leader's initial history.
+- `before`: the prefix that `entries` follow.
+- `stored`: the sender's log is durable up to this index; -1 until the epoch is durably adopted.
+- `gathered`: the sender holds the leader's log up to this index, perhaps only in memory; -1 until
+  it has received entries of this epoch.
+- `window`: the number of a window in its epoch, from 1.
 """
 
 from typing import Any, ClassVar, get_args
@@ -14,364 +26,304 @@ from coord.frozen import record
 
 @record
 class LogPrefix:
-    """A place in the sender's log: two logs with one chain at one index agree up to there."""
+    """A log up to an index. Two logs with the same chain there are equal up to there."""
 
     index: jute.Long
-    """Index of an entry; 0 is the place before the first."""
     chain: jute.Unsigned
-    """Chain there."""
 
 
 @record
 class PreVote:
-    """Would you promise me an epoch? To all voters, before a Prepare; binds nobody."""
+    """Asks all voters whether they would promise an epoch. The answer binds nobody."""
 
     TAG: ClassVar[int] = 1
 
     ensemble: jute.Long
-    """The ensemble's number; 0 while the sender's log holds no configuration."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     nonce: jute.Long
-    """Drawn for this pre-vote; the reply repeats it."""
+    """A random number, which the reply repeats."""
     empty: jute.Bool
-    """The sender has no history: it can only found an ensemble."""
+    """The sender's log is empty, so the sender can only found an ensemble."""
     succeeds: jute.Long
-    """The epoch whose leader asked for this; 0 when the sender stands of itself."""
+    """The epoch whose leader asked the sender to take over; 0 if none did."""
     configuration: jute.TrailingLong = 0
-    """Index of the newest configuration that it knows to be committed; 0 for the first one."""
+    """The index of the newest configuration known to be committed; 0 for the founding one."""
 
 
 @record
 class PreVoteReply:
-    """The answer to a PreVote: no, while the sender hears a leader."""
+    """Answers a PreVote. A voter refuses while it hears a leader."""
 
     TAG: ClassVar[int] = 2
 
     nonce: jute.Long
-    """The pre-vote that is answered."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     granted: jute.Bool
-    """The sender would promise."""
     promised: jute.Long
-    """The sender's promised epoch: a new epoch must be above it."""
+    """The sender's promised epoch. A new epoch must be above it."""
 
 
 @record
 class Prepare:
-    """Promise me this epoch. To all voters, once the candidate's own promise is durable."""
+    """Asks all voters for a promise, once the candidate's own promise is durable."""
 
     TAG: ClassVar[int] = 3
 
     ensemble: jute.Long
-    """As in PreVote."""
     epoch: jute.Long
-    """The epoch, owned by the sender."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     configuration: jute.TrailingLong = 0
     """As in PreVote."""
 
 
 @record
 class Promise:
-    """The sender listens to no epoch below this one, durably; and this is its history.
+    """Says that the sender will ignore all lower epochs, and describes the sender's log.
 
-    The answer to a Prepare, and to the Heartbeat of an epoch whose history the sender has not.
+    It answers a Prepare, or a Heartbeat of an epoch that the sender has not adopted.
     """
 
     TAG: ClassVar[int] = 4
 
     epoch: jute.Long
-    """The promised epoch."""
     round: jute.Long
-    """The heartbeat that is answered; 0 for a Prepare."""
+    """0 in the answer to a Prepare."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     current_epoch: jute.Long
-    """The epoch whose history the sender holds."""
     last_index: jute.Long
-    """Its last index."""
     marks: jute.Items[LogPrefix]
-    """Places of the sender's log from its last entry down to what it knows to be committed."""
+    """Prefixes of the sender's log, from its end down to its commit index."""
     owed: jute.Long
-    """Where the log ended before its end was lost, in that current epoch; 0: it is whole."""
+    """Where the log ended before damage cut it off; 0 if the log is whole."""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """What histories are compared by."""
+        """What an election compares histories by."""
         return self.current_epoch, self.last_index
 
     @property
     def is_empty(self) -> bool:
-        """The sender never stored anything."""
+        """Whether the sender has never stored an entry."""
         return self.rank == (0, 0) and self.is_whole
 
     @property
     def is_whole(self) -> bool:
-        """The sender can read all that it stored: it is a witness of what may be committed."""
+        """Whether the sender can read every entry that it has stored."""
         return self.owed == 0
 
 
 @record
 class Refusal:
-    """The sender has promised a later epoch than the one it was addressed in."""
+    """Says that the sender has promised a later epoch than `epoch`."""
 
     TAG: ClassVar[int] = 5
 
     epoch: jute.Long
-    """The epoch of the message that is refused."""
     promised: jute.Long
-    """The promise that stands against it."""
 
 
 @record
 class Fetch:
-    """Send me your history. From a candidate to the promiser whose history is the best."""
+    """Asks the voter with the best history for the entries that the candidate lacks."""
 
     TAG: ClassVar[int] = 6
 
     epoch: jute.Long
-    """The epoch that the receiver has promised."""
     marks: jute.Items[LogPrefix]
-    """Places which the candidate has; the reply begins at the latest they share."""
+    """Prefixes that the candidate holds. The reply begins after the longest shared one."""
 
 
 @record
 class History:
-    """The answer to Fetch: a piece of the sender's history."""
+    """Answers a Fetch with a piece of the sender's log."""
 
     TAG: ClassVar[int] = 7
 
     epoch: jute.Long
-    """The epoch of the Fetch."""
     before: LogPrefix
-    """Where the piece begins."""
     last_index: jute.Long
-    """Where the sender's history ends."""
+    """Where the sender's log ends."""
     entries: jute.Items[LogEntry]
-    """The entries that follow `before`; none when the sender has trimmed what would."""
+    """Empty if the sender has trimmed the entries that the candidate needs."""
 
 
 @record
 class Propose:
-    """Entries of the leader's log. From the leader to every member.
+    """Carries entries of the leader's log, possibly none, to a member.
 
-    A member that has not adopted the epoch gathers them until they reach `initial`, and then
-    stores all of them and the epoch at once: that is Zab's NEWLEADER.
+    A member that has not adopted the epoch gathers the entries until they reach `initial`. It then
+    stores them and the epoch at once, as with Zab's NEWLEADER.
     """
 
     TAG: ClassVar[int] = 8
 
     epoch: jute.Long
-    """The leader's epoch."""
     initial: jute.Long
-    """Last index of the leader's initial history."""
     before: LogPrefix
-    """The place that the entries follow."""
     commit_index: jute.Long
-    """Entries up to here are committed."""
     entries: jute.Items[LogEntry]
-    """In order; possibly none."""
 
 
 @record
 class Ack:
-    """What the sender holds of the leader's log. From a member, after the write it rests on."""
+    """Says how much of the leader's log the sender holds."""
 
     TAG: ClassVar[int] = 9
 
     epoch: jute.Long
-    """The leader's epoch."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     stored: jute.Long
-    """Durable up to this index, the epoch adopted; -1 while the epoch is not durably adopted."""
     gathered: jute.Long
-    """Held in memory up to this index; -1 when nothing of this epoch was received."""
 
 
 @record
 class Commit:
-    """Entries up to an index are committed. From the leader to every member."""
+    """Tells a member the leader's commit index."""
 
     TAG: ClassVar[int] = 10
 
     epoch: jute.Long
-    """The leader's epoch."""
     index: jute.Long
-    """The commit index."""
 
 
 @record
 class Heartbeat:
-    """I lead. From the leader to every member, at intervals and to confirm reads."""
+    """Goes from the leader to every member, periodically and to confirm reads."""
 
     TAG: ClassVar[int] = 11
 
     ensemble: jute.Long
-    """The ensemble's number."""
     epoch: jute.Long
-    """The leader's epoch."""
     round: jute.Long
-    """Number of this heartbeat in its epoch, from 1."""
     sent_ms: jute.Long
-    """When it was sent, by the sender's clock; the reply repeats it."""
+    """By the leader's clock; the reply repeats it."""
     initial: jute.Long
-    """Last index of the leader's initial history."""
     commit_index: jute.Long
-    """Entries up to here are committed."""
     is_quorate: jute.Bool
-    """A replication quorum answers the leader; without one, nobody should wait for it."""
+    """A replication quorum answers the leader. If false, followers may elect another leader."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     stored: jute.Long
-    """Durable at the sender up to this index; -1 while its epoch is not durably adopted."""
 
 
 @record
 class HeartbeatReply:
-    """My promise is still your epoch. The answer to a Heartbeat."""
+    """Answers a Heartbeat, and so says that the sender has promised no later epoch."""
 
     TAG: ClassVar[int] = 12
 
     epoch: jute.Long
-    """The leader's epoch: what the sender has promised, and nothing later."""
     round: jute.Long
-    """The heartbeat that is answered."""
     sent_ms: jute.Long
-    """Of that heartbeat."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     stored: jute.Long
-    """As in Ack."""
     gathered: jute.Long
-    """As in Ack."""
 
 
 @record
 class TimeoutNow:
-    """Stand at once. From a leader that leaves, or a candidate that is too far behind."""
+    """Asks a voter to stand at once, for a resigning leader or a candidate that is far behind."""
 
     TAG: ClassVar[int] = 13
 
     epoch: jute.Long
-    """The epoch of the sender."""
 
 
 @record
 class Lost:
-    """I had these entries and cannot read them: who has them? To all members; see `repair`."""
+    """Asks all members for entries that the sender can no longer read; see `repair`."""
 
     TAG: ClassVar[int] = 14
 
     ensemble: jute.Long
-    """As in PreVote."""
     before: LogPrefix
-    """The sender's log is whole up to here."""
+    """Where the sender's readable log ends."""
     until: LogPrefix
-    """It went up to here."""
+    """Where the log ended before the damage."""
 
 
 @record
 class FoundEntries:
-    """The answer to Lost, from whoever holds both of its places."""
+    """Answers Lost with the first of the missing entries, if the sender holds both prefixes."""
 
     TAG: ClassVar[int] = 15
 
     before: LogPrefix
-    """The place that the entries follow."""
     entries: jute.Items[LogEntry]
-    """In order, at least one; perhaps not all."""
 
 
 @record
 class VotersPromise(Promise):
-    """A promise of one that has voted without a leader; see `windows`."""
+    """Fast path: a promise that also reports the sender's votes."""
 
     TAG: ClassVar[int] = 21
 
     entries: jute.Items[LogEntry]
-    """Its votes: they follow its log, and are not a part of it."""
+    """The votes, which follow the sender's log."""
     are_all: jute.Bool
-    """It has lost none of them."""
+    """False if the sender's disk has lost some of its votes."""
 
 
 @record
 class OpenWindow:
-    """Vote for what you are offered. From the leader to all voters, at intervals."""
+    """Fast path: the leader tells all voters, periodically, to vote for offers."""
 
     TAG: ClassVar[int] = 16
 
     epoch: jute.Long
-    """The leader's epoch."""
     window: jute.Long
-    """Number of the window in its epoch, from 1."""
     after: LogPrefix
-    """Where the leader's log ends: a voter joins whose log ends there too."""
+    """Where the leader's log ends. A voter joins if its own log ends there too."""
 
 
 @record
 class Offer:
-    """Operations to be voted for. From the replica whose clients sent them to all voters."""
+    """Fast path: a replica asks all voters to vote for its clients' operations."""
 
     TAG: ClassVar[int] = 17
 
     epoch: jute.Long
-    """The leader's epoch."""
     window: jute.Long
-    """The window in which they are offered."""
     payload: jute.Bytes
-    """That of an entry."""
 
 
 @record
 class Vote:
-    """The sender has put these entries behind its log, durably. To all voters."""
+    """Fast path: a voter tells all voters which votes it has stored."""
 
     TAG: ClassVar[int] = 18
 
     epoch: jute.Long
-    """The leader's epoch."""
     window: jute.Long
-    """The window."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     marks: jute.Items[LogPrefix]
-    """The place that they follow, then the entries; by their chains all that is before them."""
+    """The prefix that the votes follow, and then the prefix that ends with each vote."""
 
 
 @record
 class CloseWindow:
-    """Vote no more, and say what you have voted for. From the leader to all voters."""
+    """Fast path: the leader tells all voters to stop voting, and asks for their votes."""
 
     TAG: ClassVar[int] = 19
 
     epoch: jute.Long
-    """The leader's epoch."""
     window: jute.Long
-    """The window; earlier ones are closed already."""
     after: LogPrefix
     """Where the leader's log ends."""
 
 
 @record
 class FinalWord:
-    """The sender votes no more in a window, durably. The answer to CloseWindow."""
+    """Fast path: answers CloseWindow, once the sender's disk records the window as closed."""
 
     TAG: ClassVar[int] = 20
 
     epoch: jute.Long
-    """The leader's epoch."""
     window: jute.Long
-    """The window."""
     disk_id: jute.Long
-    """Birth number of the sender's disk."""
     entries: jute.Items[LogEntry]
-    """What its log and its votes in this window hold behind the place that the leader named."""
+    """The sender's entries, and then its votes of this window, beyond the leader's log."""
     are_all: jute.Bool
-    """It has lost none of these votes."""
+    """False if the sender's disk has lost some of these votes."""
 
 
 WindowMessage = OpenWindow | Offer | Vote | CloseWindow | FinalWord
@@ -402,12 +354,12 @@ MESSAGES: dict[int, type[Message]] = {cls.TAG: cls for cls in get_args(Message)}
 
 
 def encode(message: Any) -> bytes:
-    """Return the bytes of a message, or of any record with a tag: the tag, then the record."""
+    """Return the bytes of a message or another record with a tag: the tag, then the fields."""
     return bytes((message.TAG,)) + jute.encode(message)
 
 
 def decode(data: bytes) -> Message:
-    """Read a message that fills `data`; raise jute.DecodeError where it is none."""
+    """Read a message that fills `data`; raise jute.DecodeError for anything else."""
     cls = MESSAGES.get(data[0]) if data else None
     if cls is None:
         raise jute.DecodeError(f"no message has the tag {data[:1]!r}")

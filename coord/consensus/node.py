@@ -1,14 +1,15 @@
-"""Node: one replica's part in the agreement on a log. Pure: the driver brings time and chance.
+"""Node: one replica's part in the agreement on a log, and the package's interface to the driver.
 
-Here is what holds in every role, and every change of role:
+The node passes each input to its role (follower, candidate or leader) and changes that role. It
+does no I/O: the driver brings time and chance, and carries out the `Effects`.
 
-N1. A message of an epoch is handled by the role of that epoch; an older epoch's is refused, and the
-    promise to a later one ends the role, before anything else.
+N1. A role sees only the messages of its own epoch. A Prepare or Heartbeat of an older epoch is
+    refused. One of a later epoch ends the role: the replica promises that epoch and follows.
 N2. Only the owner of an epoch is heard as its candidate or leader.
-N3. Entries are handed out for applying in order, each once, committed, and never while a snapshot
-    is on its way to the disk. After `reapply_after` it is another state that they are for.
-N4. Who stands is answered whether our configuration names it or not: ours may be old. But one whose
-    disk was replaced, by a configuration that it does not know, is not.
+N3. The driver gets the committed entries in order and each once, but none while a snapshot is being
+    written. Only `reapply_after` repeats entries, for a state that was replaced.
+N4. A replica answers a candidate even if its own configuration, which may be old, does not name it.
+    It ignores a candidate whose disk was replaced by a configuration that the candidate lacks.
 """
 
 from collections.abc import Callable
@@ -60,22 +61,22 @@ from coord.consensus.role import (
 from coord.consensus.settings import NodeSettings, Recovered
 
 START_MS: Final = 60_000
-"""After so long a replica has met the others, as far as they are there."""
+"""After this time a started replica has met all members that it can reach."""
 
 
 class NotLeading(Exception):  # noqa: N818 - a state, not a fault
-    """The replica is not an established leader, or is handing over: ask the one that is."""
+    """The replica is not an established leader, or is handing over."""
 
 
 class Backlogged(Exception):  # noqa: N818 - a state, not a fault
-    """Too many bytes are proposed and not committed or stored: propose again after that."""
+    """The leader cannot propose now: too many bytes wait, or a window is open. Retry later."""
 
 
 class Node:
-    """The consensus state machine of one replica.
+    """The consensus state machine of one replica: a journal, a role, and the repair of its log.
 
-    The driver calls a verb for each input, then `take_effects` until the answer is empty. It calls
-    `tick` when `deadline_ms` is reached, and before any other verb when time has passed.
+    The driver calls one method for each input, and then `take_effects` until that returns
+    `NOTHING`. It calls `tick` at `deadline_ms`, and before any other input when time has passed.
     """
 
     def __init__(
@@ -86,7 +87,7 @@ class Node:
         draw: Callable[[int, int], int],
         now_ms: int,
     ) -> None:
-        """`draw(low, high)` returns a random number of that range, both ends included."""
+        """`draw(low, high)` returns a random number in that range, both ends included."""
         self._settings = settings
         self._started_ms = now_ms
         self._journal = Journal(recovered, log, settings.limits.tail)
@@ -99,13 +100,14 @@ class Node:
         self._outbox = self._state.outbox
         self._applied_index = recovered.applied_index
         self.may_apply = True
-        """False while the driver has not applied all that it was handed: it gets no more."""
+        """The driver clears this while it has entries left to apply, and then gets no more."""
         self._install: InstalledSnapshot | None = None
         wait_ms = (
             0 if self._votes_alone else draw(settings.heartbeat_ms // 2, settings.heartbeat_ms)
         )
         if self.is_untried:
-            # Twice, for it dials itself after a while those who do not find it.
+            # Doubled, because this replica dials the members that do not dial it only after a
+            # delay.
             wait_ms = 2 * self._state.draw_patience_ms()
         self._role: Role = FollowerRole(self._state, wait_ms)
 
@@ -118,22 +120,22 @@ class Node:
 
     @property
     def role(self) -> RoleName:
-        """What this replica is at the moment."""
+        """The replica's present role."""
         return self._role.name
 
     @property
     def epoch(self) -> int:
-        """The epoch this replica has promised, and may follow or lead in."""
+        """The promised epoch."""
         return self._journal.promised
 
     @property
     def leader(self) -> int | None:
-        """The leader of that epoch, as far as it is known and heard; possibly this replica."""
+        """The leader of the promised epoch while it is heard, possibly this replica."""
         return self._role.leader
 
     @property
     def disk(self) -> Disk:
-        """What this replica counts as: its id, and the number that its disk was born with."""
+        """This replica's id and disk id."""
         return self._state.disk
 
     def counts(self, replica: int, disk_id: int) -> bool:
@@ -142,12 +144,12 @@ class Node:
 
     @property
     def handed_over(self) -> int:
-        """The newest epoch whose leader is known to have asked for a successor; 0: none."""
+        """The newest epoch whose leader is known to have asked for a successor; 0 for none."""
         return self._state.handed_over
 
     @property
     def established(self) -> bool:
-        """The leader is established, and this replica follows it or is it."""
+        """Whether this replica is, or follows, an established leader."""
         return self._role.is_established
 
     @property
@@ -167,13 +169,13 @@ class Node:
 
     @property
     def adopted_epoch(self) -> int:
-        """The epoch whose leader's history is on the disk."""
+        """The current epoch on the disk."""
         return self._journal.durable.current_epoch
 
     def newest_uncommitted(self, count: int) -> tuple[tuple[int, int], ...]:
-        """Return index and epoch of the last entries above the commit index, as far as in memory.
+        """Return index and epoch of up to `count` uncommitted entries that are in memory.
 
-        That of the very last one always is.
+        The last entry of the log is included even if it is not in memory.
         """
         last = self._log.last
         recent = [(entry.index, entry.epoch) for entry in self._log.in_memory(count)]
@@ -182,15 +184,15 @@ class Node:
 
     @property
     def base_index(self) -> int:
-        """The entry just below the first one that can be read."""
+        """The index just below the first entry that can be read."""
         return self._log.base.index
 
     def holds(self, snapshot: InstalledSnapshot) -> bool:
-        """Whether the log goes on from the snapshot: its last entry is there, or the base."""
+        """Tell whether the log holds the snapshot's last entry, or has it as its base."""
         return self._log.holds(LogPrefix(snapshot.index, snapshot.chain))
 
     def has_stored(self, snapshot: InstalledSnapshot) -> bool:
-        """Whether it does, and that entry is committed, and durable here."""
+        """Tell whether the log holds the snapshot's last entry, committed and durable."""
         journal = self._journal
         reached = min(journal.commit_index, journal.log.durable_index)
         is_reached = snapshot.index <= reached and not journal.log.is_installing
@@ -198,60 +200,59 @@ class Node:
 
     @property
     def configuration(self) -> Configuration | None:
-        """The configuration that rules: the newest in the log; None before the founding."""
+        """The newest configuration in the log; None before the founding."""
         return self._configurations.newest
 
     @property
     def membership(self) -> Membership:
-        """Who counts, by the configuration that rules."""
+        """The members and quorums in force."""
         return self._state.membership
 
     @property
     def others(self) -> tuple[int, ...]:
-        """The other members, by that configuration, and those that a change removes."""
+        """The other members, including those that an unfinished change removes."""
         return self._state.membership.others
 
     @property
     def contact_ms(self) -> int:
-        """Since when, at the latest, no other leader can have begun; -1 where that is unknown.
+        """The latest time at which certainly no newer leader existed; -1 if unknown.
 
-        The greatest time such that a set that meets every election quorum, this replica included,
-        has answered a heartbeat sent then or later. Only an established leader knows.
+        Only an established leader knows it: a set that meets every election quorum, the leader
+        included, has answered a heartbeat that was sent at that time or later.
         """
         role = self._role
         return role.contact_ms if isinstance(role, LeaderRole) and role.is_established else -1
 
     @property
     def can_propose(self) -> bool:
-        """`propose` would take a batch now."""
+        """Whether `propose` would take a batch now."""
         return self._takes_proposals and (self._fast is None or not self._fast.holds_log)
 
     @property
     def _takes_proposals(self) -> bool:
-        """It would, if no window were open."""
         role = self._role
         return isinstance(role, LeaderRole) and role.accepts and role.has_room
 
     @property
     def may_change(self) -> bool:
-        """`change` would take a configuration now, if its voters can be had.
+        """Whether `change` would take a configuration whose voters answer.
 
-        Or in a moment: where a window is open it refuses, and ends that first. Not from a leader
-        that the last one has removed: it hands over.
+        While a window is open, `change` first closes it and must be retried. A leader that the last
+        change has removed takes no further change: it hands over.
         """
         is_over = self._configurations.may_change
         return self._takes_proposals and is_over and self._state.membership.is_voter
 
     @property
     def is_settled(self) -> bool:
-        """No change of the configuration is under way, as far as is known here."""
+        """Whether this replica knows of no unfinished change of the configuration."""
         return self._configurations.may_change
 
     @property
     def ensemble(self) -> int:
-        """The number of the ensemble that it belongs to; 0: that may be any.
+        """The number of the ensemble that this replica is bound to; 0 if it may join any.
 
-        A replica that does not count may hold the first entry of a founding that failed.
+        A replica that does not vote may hold the uncommitted first entry of a failed founding.
         """
         membership = self._state.membership
         is_bound = membership.is_voter or self._journal.commit_index > 0
@@ -259,21 +260,21 @@ class Node:
 
     @property
     def is_untried(self) -> bool:
-        """Whether a single voter is still to begin the ensemble: restored, rescued or empty.
+        """Whether this is a single voter, restored, rescued or empty, that has not led yet.
 
-        It looks for the other members first: they may still have an older one.
+        It looks for the other members first, because they may still have an older ensemble.
         """
         is_new = self._log.last.index == self._log.base.index
         return is_new and self._votes_alone and bool(self._state.membership.others)
 
     @property
     def serves(self) -> bool:
-        """Whether the ensemble serves, as far as is known here, or needs nobody else for that."""
+        """Whether the ensemble is known to serve, or this replica alone can make it serve."""
         return not self.is_untried and (self._votes_alone or self.established)
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether it serves, and has not just started."""
+        """Whether the ensemble serves and this replica has run for START_MS."""
         return self.serves and self._state.now_ms - self._started_ms >= START_MS
 
     @property
@@ -281,20 +282,20 @@ class Node:
         return self._state.membership.voters == (self._settings.id,)
 
     def counts_before(self, replica: int, disk_id: int) -> bool:
-        """Tell whether a disk counted in all that the present change replaces, too."""
+        """Tell whether a disk also votes in the configurations that the present change replaces."""
         older = [*self._configurations.in_force[:-1], self._configurations.leaving]
         return all((replica, disk_id) in each.electorate[1] for each in older if each is not None)
 
     @property
     def has_joined(self) -> bool:
-        """A configuration that is known here names this replica."""
+        """Whether a known configuration names this replica."""
         return self._configurations.has_named(self._state.settings.id)
 
     @property
     def has_left(self) -> bool:
-        """A change that is over has removed this replica, and another one leads.
+        """Whether a finished change has removed this replica, and it does not lead.
 
-        One that joins reads first of a time when it was no member, or when its id was removed.
+        A joining replica first replays configurations that omit it, so it must have caught up.
         """
         configuration, own_id = self._configurations.newest, self._state.settings.id
         is_known = self._configurations.may_change and not self._role.is_behind
@@ -306,21 +307,16 @@ class Node:
 
     @property
     def is_calm(self) -> bool:
-        """Nothing is under way here that goes on with time, but what `deadline_ms` tells."""
+        """Whether the node needs no tick before `deadline_ms`."""
         votes_fast = self._state.membership.system.replicates_fast is not None
-        return self._role.is_established and not self.is_resigning and not votes_fast
+        return self._role.is_established and not self._role.is_resigning and not votes_fast
 
     @property
     def is_idle(self) -> bool:
-        """Everything that this replica has stored or voted for is committed and handed out."""
+        """Whether all entries and votes are committed and handed to the driver."""
         journal = self._journal
         is_done = self._applied_index == journal.log.last.index and not journal.voted
-        return is_done and self._role.is_established and not self.is_resigning
-
-    @property
-    def is_resigning(self) -> bool:
-        """A hand-over was asked for and has neither succeeded nor been given up."""
-        return isinstance(self._role, LeaderRole) and self._role.is_resigning
+        return is_done and self._role.is_established and not self._role.is_resigning
 
     @property
     def peers(self) -> tuple[PeerStatus, ...]:
@@ -329,19 +325,19 @@ class Node:
 
     @property
     def owes(self) -> bool:
-        """Entries that were stored cannot be read: this replica is no witness (`repair`)."""
+        """Whether damage has cut off the end of the log (`repair`)."""
         return self._journal.owed is not None
 
     def progress(self) -> DiskProgress:
-        """Return how far this replica has come: nobody was told of more."""
+        """Return how far this replica has come. No peer was ever told of more."""
         journal = self._journal
         end = journal.owed or journal.log.last
         return DiskProgress(journal.promised, journal.current_epoch, end.index)
 
-    # Verbs
+    # Inputs
 
     def tick(self, now_ms: int) -> None:
-        """Take note of the time, which is monotonic."""
+        """Note the time of a monotonic clock, and do what is due."""
         state = self._state
         passed_ms = now_ms - state.now_ms
         state.now_ms = now_ms
@@ -351,9 +347,9 @@ class Node:
         self._change(self._role.tick())
 
     def pace(self, interval_ms: int) -> None:
-        """Send the next heartbeat so long after the last one, if this replica leads.
+        """Send the next heartbeat this long after the last one, if this replica leads.
 
-        The interval is `heartbeat_ms` unless this is called, and at most IDLE_HEARTBEATS of them.
+        The interval is `heartbeat_ms` by default, and at most IDLE_HEARTBEATS times that.
         """
         if isinstance(self._role, LeaderRole):
             self._role.pace(interval_ms)
@@ -381,10 +377,10 @@ class Node:
     def connected(
         self, peer: int, disk_id: int, *, counts: bool = False, belongs: bool = False
     ) -> None:
-        """Take note of a new connection with a peer, whose disk has this disk id.
+        """Note a new connection with a peer.
 
-        `counts`: when it follows, it counts the leader's disk and its own (F7). `belongs`: its disk
-        has the data of an ensemble.
+        `counts` says that the peer, as a follower, counts commits itself (F7). `belongs` says that
+        its disk holds the data of an ensemble.
         """
         if counts:
             self._state.counting.add(peer)
@@ -395,7 +391,7 @@ class Node:
         self._role.connected(peer, disk_id)
 
     def disconnected(self, peer: int) -> None:
-        """Take note that the connection with a peer is gone: if it leads, an election begins."""
+        """Note that the connection with a peer is gone. If the peer leads, an election begins."""
         self._change(self._role.disconnected(peer))
         if self._fast is not None:
             self._fast.disconnected()
@@ -405,18 +401,14 @@ class Node:
         return self._proposer().propose(payload)
 
     def change(self, configuration: Configuration) -> int:
-        """Append a configuration and return its index.
+        """Append a configuration and return its index; raise ChangeRefusedError if it must wait.
 
-        Where it changes who counts, the old quorums and the new ones are needed until it is
-        committed; then a second entry ends the change. Raises ChangeRefusedError.
+        If voters or quorums change, the leader later appends the final entry by itself (L7).
         """
         return self._proposer().change(configuration)
 
     def why_not(self, configuration: Configuration) -> str:
-        """Say which voters are missing, so that `change` would refuse; "": none.
-
-        To ask needs no log: an open window stays open.
-        """
+        """Say which missing voters would make `change` refuse; "" for none. Closes no window."""
         if not isinstance(self._role, LeaderRole):
             raise NotLeading
         return self._role.why_not(configuration)
@@ -430,10 +422,9 @@ class Node:
         return role
 
     def barrier(self, token: int) -> None:
-        """Ask that this replica's leadership be confirmed after now.
+        """Ask for a read barrier: proof that this replica still leads after this call.
 
-        The token comes back in `Effects.confirmed` or, when it does not lead or leads no more, in
-        `Effects.failed`.
+        The token returns in `Effects.confirmed`, or in `Effects.failed` if there is no such proof.
         """
         role = self._role
         if not isinstance(role, LeaderRole) or not role.is_established:
@@ -442,17 +433,17 @@ class Node:
             role.barrier(token)
 
     def resign(self, heir: int = 0) -> None:
-        """Hand the leadership over, if this replica has it: to `heir`, or the most caught-up."""
+        """If this replica leads, hand over to `heir`, or else to the most caught-up voter."""
         if isinstance(self._role, LeaderRole):
             self._role.resign(heir)
 
     def note_disk_progress(self) -> None:
-        """The disk works, although the log has to wait for it: it does not hang (L8)."""
+        """Note that the disk does not hang, although the log has to wait for it (L8)."""
         if isinstance(self._role, LeaderRole):
-            self._role.disk_ms = self._state.now_ms
+            self._role.note_disk_progress()
 
     def stored(self, number: int) -> None:
-        """Take note that a Persist, and all before it, is durable."""
+        """Note that the writes up to this number are durable."""
         installed = self._journal.stored(number)
         if installed is not None:
             self._install = installed
@@ -462,33 +453,33 @@ class Node:
         self._change(self._role.stored())
 
     def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
-        """Take note of a whole, synced tree that the leader sent."""
+        """Note that a tree from the leader has arrived completely and is flushed."""
         self._journal.confirm_votes(LogPrefix(snapshot.index, snapshot.chain))
         if not self._role.take_snapshot(snapshot):
             self._outbox.discard.append(snapshot.name)
 
     def transfer_ended(self, peer: int) -> None:
-        """Take note that the stream begun for SendSnapshot is over, whole or not."""
+        """Note that the stream for a SendSnapshot has ended, completely or not."""
         if isinstance(self._role, LeaderRole):
             self._role.transfer_ended(peer)
 
     def abstain(self, *, abstains: bool) -> None:
-        """Do not stand in elections: the state is not to be trusted, so this replica cannot lead.
+        """Do not stand for election, because this replica's tree cannot be trusted.
 
-        It goes on to promise, to store and to acknowledge: all that rests on the log alone.
+        The replica still promises, stores and acknowledges: that depends only on its log.
         """
         self._state.abstains = abstains
 
     def reapply_after(self, snapshot: InstalledSnapshot) -> None:
-        """Hand out again what follows a snapshot that took the place of the state.
+        """Hand out the entries after a snapshot again, because it has replaced the tree.
 
-        The log stays as it is: `has_stored` was true just now.
+        The log does not change, so `has_stored` must hold for the snapshot.
         """
         require(self.has_stored(snapshot), "N3: what is handed out again is in the log")
         self._applied_index = snapshot.index
 
     def take_effects(self) -> Effects:
-        """Return what is to be done; `NOTHING` when nothing is left."""
+        """Return the work for the driver; `NOTHING` when none is left."""
         if self._fast is not None:
             self._fast.flush()
         self._role.flush()
@@ -517,7 +508,7 @@ class Node:
     # Epochs and roles
 
     def _hear_epoch(self, sender: int, message: Heartbeat | Prepare) -> None:
-        """Refuse an epoch that is over; promise one that is new; then let the role answer."""
+        """Refuse an older epoch, or promise a later one; then let the role answer (N1)."""
         state = self._state
         epoch = message.epoch
         if not checks.owns_epoch(sender, epoch) or not self._is_of_us(message.ensemble):
@@ -548,15 +539,15 @@ class Node:
         self._outbox.send(sender, reply)
 
     def _may_be_promised(self, sender: int, message: Prepare | PreVote) -> bool:
-        """Tell whether one that stands may be answered (N4)."""
+        """Tell whether a candidate may be answered (N4)."""
         if self._state.membership.is_founding:
             return self._state.membership.counts(sender, message.disk_id)
         known = message.configuration
         return not self._configurations.has_replaced_disk(sender, message.disk_id, known)
 
     def _is_of_us(self, ensemble: int) -> bool:
-        """Tell whether a message is not another ensemble's."""
-        return 0 in (ensemble, self.ensemble) or ensemble == self.ensemble
+        """Tell whether a message may come from this replica's ensemble."""
+        return ensemble == 0 or self.ensemble in (0, ensemble)
 
     def _change(self, change: Change | None) -> None:
         """Make the change of role that a role asks for."""
@@ -581,7 +572,7 @@ class Node:
             self._fast.role_changed()
 
     def _take_committed(self) -> tuple[LogEntry, ...]:
-        """Hand out what is committed and not yet applied (N3)."""
+        """Return the next committed entries for the driver to apply (N3)."""
         journal = self._journal
         first = self._applied_index + 1
         if first > journal.commit_index or journal.log.is_installing:

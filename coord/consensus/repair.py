@@ -1,24 +1,22 @@
-"""Repair: how a replica comes by entries that its disk has lost.
+"""Repair: how a replica gets back the entries that damage has cut off from its log.
 
-What was stored may have been acknowledged, and an entry may be committed with this copy as one of
-its quorum. So a damaged entry is never taken for one that was not there. `HardState.reach` says
-where the log ended; a log that ends before that owes entries (`Journal.owed`). Then:
+A stored entry may have been acknowledged, and may be committed with this copy in its quorum. So a
+replica never treats a damaged entry as absent. `HardState.reach` records where the log ended, and a
+replica whose log ends earlier *owes* the rest (`Journal.owed`).
 
-M1. It is no witness. It does not stand, and its promise says what it owes: that it listens to no
-    older leader holds as ever, but what its log holds is too little for an election to go by.
-M2. It follows whoever leads. A leader has its promises: from others, or from this replica while it
-    was whole. So its history holds whatever is committed, and is taken as by any replica that is
-    behind. Entries of the current epoch bring the log up to where it was; the history of a later
-    one, or a snapshot of what is committed, takes the place of what was lost. Either way nothing is
-    owed any more.
-M3. It asks all members, again and again. There may be no leader, because what this replica knows
-    is needed for one. Whoever holds both ends sends what lies between; both are named by their
-    chains, so it is what was lost, whatever became of its epoch. It is put back as a whole, and the
-    log is what it was when the last promise was made.
-M4. It gives nothing up by itself. A candidate may lead without what was lost if it cannot have been
-    committed, or if the history it leads with is not less (`candidate`, C4); then M2. Else the
-    entry may be committed here and on replicas that are away: no leader is right until one of
-    them is back.
+M1. A replica that owes entries does not stand for election. It still promises, but its promise says
+    what it owes, and a candidate does not rely on its log.
+M2. The replica follows a leader like any follower that is behind. That leader was elected by whole
+    logs, so it has every committed entry. The debt ends when entries of the current epoch make the
+    log as long as it was, or when a later history or a snapshot replaces the log.
+M3. The replica also keeps asking all members for the entries, because an election may need its log.
+    Any member that holds both ends of the gap sends the entries between them. The chains prove that
+    these are the lost entries, whatever became of their epoch. The replica restores them all at
+    once, and its log is then what it was at its last promise.
+M4. The replica never gives up an entry by itself. A candidate may lead without the lost entries if
+    they cannot have been committed, or if its history ranks as high (C4); then M2 applies.
+    Otherwise an entry may be committed on absent replicas, and no leader is elected until one
+    returns.
 """
 
 from collections.abc import Sequence
@@ -30,17 +28,16 @@ from coord.consensus.messages import FoundEntries, LogPrefix, Lost
 from coord.consensus.role import NodeState
 
 YEAR_MS: Final = 31_536_000_000
-"""As good as never."""
 
 
 class LogRepair:
-    """One replica's lost entries, if there are any, and its answers to those who lost some."""
+    """Asks for this replica's lost entries, and answers other replicas that have lost some."""
 
     def __init__(self, node: NodeState) -> None:
         self._node = node
         self._history: PartialHistory | None = None
         self._start = LogPrefix(0, 0)
-        """The end of the log when the history was begun."""
+        """Where the log ended when `_history` was begun."""
         self._ask_ms = node.now_ms
 
     @property
@@ -49,7 +46,7 @@ class LogRepair:
         return self._ask_ms if self._node.journal.owed is not None else self._node.now_ms + YEAR_MS
 
     def tick(self) -> None:
-        """Ask everybody, when it is time to (M3)."""
+        """Ask all members every two heartbeat intervals (M3)."""
         node = self._node
         owed = node.journal.owed
         if owed is None or node.now_ms < self._ask_ms:
@@ -62,14 +59,14 @@ class LogRepair:
             self._ask(peer, self._history)
 
     def receive(self, sender: int, message: Lost | FoundEntries) -> None:
-        """Handle a message, whatever the epoch: what it says is true for ever."""
+        """Handle a message of any epoch: chains identify entries for ever."""
         if isinstance(message, Lost):
             self._answer(sender, message)
         else:
             self._take(sender, message)
 
     def _answer(self, sender: int, message: Lost) -> None:
-        """Send what another one lost, if it is in our log or our votes, between the same places."""
+        """Send the entries that a peer has lost, if this log or its votes hold both ends."""
         node, journal = self._node, self._node.journal
         before, until = message.before, message.until
         is_order = before.index < until.index
@@ -85,7 +82,7 @@ class LogRepair:
         node.outbox.send(sender, FoundEntries(before, tuple(entries)))
 
     def _take(self, sender: int, message: FoundEntries) -> None:
-        """Put entries back once all are there and end where the log did (M3)."""
+        """Restore the entries once they reach the position where the log ended (M3)."""
         history, owed = self._history, self._node.journal.owed
         if history is None or owed is None or self._start != self._node.journal.log.end:
             return

@@ -1,8 +1,7 @@
-"""What the roles share: the node they work with, and how they ask for a change of role.
+"""What the three roles share: the replica's state, the outbox, and the interface of a role.
 
-A replica is a Follower, a Candidate or a Leader. A role sees the messages of its own epoch, changes
-the journal, fills the outbox, and returns a Change when the role itself is over; `node.py` alone
-makes the change.
+A role gets the messages of its own epoch, changes the journal and fills the outbox. It ends by
+returning a `Change`, and `Node` then makes the next role.
 """
 
 from collections.abc import Callable, Sequence
@@ -19,7 +18,7 @@ from coord.frozen import frozen
 
 
 class NodeOutbox:
-    """What the roles want done in one batch of input, until the driver takes it."""
+    """The roles' output for one batch of input. `Effects` describes the fields."""
 
     def __init__(self) -> None:
         self.sends: list[tuple[int, Message]] = []
@@ -31,7 +30,7 @@ class NodeOutbox:
 
     @property
     def is_empty(self) -> bool:
-        """Nothing is to be done."""
+        """Whether there is nothing to do."""
         return not (
             self.sends
             or self.durable_sends
@@ -51,11 +50,11 @@ class NodeOutbox:
         self.discard = []
 
     def send(self, peer: int, message: Message) -> None:
-        """Send at once: the message rests on nothing that is not durable."""
+        """Send at once. The message must not depend on writes that are not durable."""
         self.sends.append((peer, message))
 
     def send_when_durable(self, peer: int, message: Message) -> None:
-        """Send when all that the journal holds now is durable."""
+        """Send once all changes of the journal so far are durable."""
         self.durable_sends.append((peer, message))
 
 
@@ -68,14 +67,13 @@ class RoleName(Enum):
 
 
 class Flow(Enum):
-    """How entries go to a member."""
+    """What the leader sends to a member."""
 
     UNKNOWN = "unknown"
-    """Nothing is sent until the member says what it has."""
+    """Nothing, until the member reports where its log ends."""
     ENTRIES = "entries"
-    """Entries are sent from `next` on."""
     SNAPSHOT = "snapshot"
-    """The driver sends a snapshot; entries follow when the member has it."""
+    """A snapshot, which the driver streams. Entries follow once the member has it."""
 
 
 @frozen
@@ -83,19 +81,17 @@ class PeerStatus:
     """One member, as the leader sees it."""
 
     peer: int
-    """Its id."""
     stored: int
-    """It has stored the log up to here, in this epoch; -1 while it has not adopted it."""
+    """The member has stored the log up to here in this epoch; -1 until it has adopted the epoch."""
     flow: Flow
-    """How entries go to it."""
     contact_ms: int
-    """When the latest heartbeat was sent that it has answered; -1 for none."""
+    """When the leader sent the latest heartbeat that the member has answered; -1 for none."""
     counts: bool
-    """It is a voter, as far as heard in this epoch, whose disk is the one it was admitted with."""
+    """Whether the member is a voter that was heard in this epoch with its admitted disk."""
     disk_id: int = 0
-    """Birth number of its disk, as far as heard in this epoch; 0: not heard."""
+    """0 until the member is heard in this epoch."""
     voted: int = -1
-    """It has also voted for the log up to here, durably, before it says that it has stored it."""
+    """Fast path: the member has durably voted for the log up to here, which may exceed `stored`."""
 
 
 class WindowCounts:
@@ -114,27 +110,27 @@ class WindowCounts:
 
 @frozen
 class Follow:
-    """Become a follower of whoever leads in the promised epoch, if anybody does."""
+    """Become a follower in the promised epoch."""
 
     wait_ms: int
-    """How long to wait for a leader before standing."""
+    """How long to wait for a leader before a pre-vote."""
 
 
 @frozen
 class Stand:
-    """Become a candidate: a pre-vote was won."""
+    """Become a candidate, after winning a pre-vote."""
 
 
 @frozen
 class Lead:
-    """Become the leader of the epoch that was promised to us."""
+    """Become the leader of the candidate's epoch."""
 
     entries: Sequence[LogEntry]
     """The entries of the best history that the candidate's log may lack."""
     end: int
     """The last index of that history."""
     promises: dict[int, Promise]
-    """What the others promised, by id."""
+    """The other voters' promises, by id."""
     committed: int
     """The history is known to be committed up to here."""
 
@@ -143,7 +139,7 @@ Change = Follow | Stand | Lead
 
 
 class NodeState:
-    """What a replica has, whatever its role."""
+    """The state of a replica that outlives its roles."""
 
     def __init__(
         self,
@@ -160,27 +156,28 @@ class NodeState:
         self.now_ms = now_ms
         self.seen_epoch = 0
         self.abstains = False
-        """This replica votes, and does not stand: see `Node.abstain`."""
+        """See `Node.abstain`."""
         self.counting: set[int] = set()
-        """Peers that, when they follow, count the leader's disk and their own (F7)."""
+        """The peers that count commits themselves when they follow (F7)."""
         self.has_met_ensemble = False
-        """A peer that was connected since the start has the data of one."""
+        """Whether any peer since the start had the data of an ensemble."""
         self.handed_over = 0
-        """The newest epoch whose leader is known to have asked for a successor; 0: none."""
-        self.called: dict[int, int] = {}
-        """Whom we asked to stand with its longer history, and our current epoch then: who has not
-        led since may be unable to, as one that only an uncommitted configuration names."""
+        """See `Node.handed_over`."""
+        self.asked_to_stand: dict[int, int] = {}
+        """The peers that this replica asked to stand, each with this replica's current epoch then.
+        A peer that has not led since may be unable to: perhaps only an uncommitted change names
+        it."""
         known = journal.configurations
         self._membership = Membership(known.in_force, settings, known.leaving)
 
     @property
     def disk(self) -> Disk:
-        """What this replica counts as."""
+        """This replica's id and disk id."""
         return self.settings.id, self.settings.disk_id
 
     @property
     def membership(self) -> Membership:
-        """Who counts, by the configurations in force."""
+        """The members and quorums in force."""
         known = self.journal.configurations
         if known.in_force is not self._membership.in_force:
             self._membership = Membership(known.in_force, self.settings, known.leaving)
@@ -188,57 +185,56 @@ class NodeState:
 
     @property
     def may_stand(self) -> bool:
-        """This replica may ask to be elected (F6).
-
-        Not to found an ensemble alone, where others have one (C5).
-        """
+        """Whether this replica may stand for election (F6), or found an ensemble (C5)."""
         membership = self.membership
         if membership.is_founding and not membership.other_voters and self.has_met_ensemble:
             return False
         return membership.may_stand and not self.abstains and self.journal.owed is None
 
     def see(self, epoch: int) -> None:
-        """Remember an epoch that an epoch of ours has to surpass."""
+        """Remember an epoch that this replica's next own epoch must exceed."""
         self.seen_epoch = max(self.seen_epoch, epoch)
 
     def draw_patience_ms(self) -> int:
-        """Return how much silence this replica bears before it stands."""
+        """Draw an election timeout: between 1 and 1.5 times `election_ms`."""
         election_ms = self.settings.election_ms
         return self.draw(election_ms, election_ms + election_ms // 2)
 
 
 class Role:
-    """One role in one epoch; what a role does not care for does nothing."""
+    """One role in one epoch. By default it ignores each input."""
 
     name: ClassVar[RoleName]
     epoch: int
-    """Follower: the promised epoch. Candidate and leader: their own, which they promised too."""
+    """The promised epoch. A candidate or leader owns it."""
     deadline_ms: int
     """When the next tick has work to do."""
+    is_resigning: bool = False
+    """Whether a leader is handing over."""
 
     @property
     def leader(self) -> int | None:
-        """Who is known to lead in this epoch."""
+        """The known leader of this epoch."""
         return None
 
     @property
     def is_established(self) -> bool:
-        """The leader of this epoch is known to be established."""
+        """Whether the leader of this epoch is known to be established."""
         return False
 
     @property
     def hears_leader(self) -> bool:
-        """A leader is at work, as far as one can tell here."""
+        """Whether this replica knows of a leader that can commit."""
         return False
 
     @property
     def is_behind(self) -> bool:
-        """A leader that is heard has committed more than is known here."""
+        """Whether a live leader has committed more than this replica knows."""
         return False
 
     @property
     def peers(self) -> tuple[PeerStatus, ...]:
-        """What is known of the other members."""
+        """What a leader knows of the other members."""
         return ()
 
     def receive(self, sender: int, message: Message) -> Change | None:  # noqa: ARG002
@@ -250,25 +246,25 @@ class Role:
         return None
 
     def forgive_pause(self) -> None:
-        """Note that this replica was paused: silence until now says nothing about the others."""
+        """Note that this process was paused, so the peers' silence until now means nothing."""
 
     def stored(self) -> Change | None:
-        """Handle progress of the journal's durable part."""
+        """Handle a write that has become durable."""
         return None
 
     def connected(self, peer: int, disk_id: int) -> None:
-        """Handle a new connection with a peer whose disk has this disk id."""
+        """Handle a new connection with a peer."""
 
     def disconnected(self, peer: int) -> Change | None:  # noqa: ARG002
         """Handle the loss of a connection."""
         return None
 
     def take_snapshot(self, snapshot: InstalledSnapshot) -> bool:  # noqa: ARG002
-        """Make use of a received snapshot; tell whether there was one."""
+        """Install a received snapshot if it is needed; tell whether it was."""
         return False
 
     def flush(self) -> None:
-        """Put into the outbox what the batch of input amounts to."""
+        """Fill the outbox at the end of a batch of input."""
 
     def leave(self) -> None:
         """End this role."""

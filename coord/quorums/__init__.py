@@ -1,4 +1,4 @@
-"""Quorum systems: who must answer for an election, and who for a commit."""
+"""Quorum systems: which sets of voters can elect a leader, and which can commit an entry."""
 
 from coord.quorums.grammar import excerpt, greatest_id
 from coord.quorums.system import QuorumError, QuorumSystem, joint

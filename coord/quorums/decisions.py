@@ -1,23 +1,21 @@
-"""Decision tables: what has been decided, or still may be, by what write-once registers hold.
+"""Decision tables: which values are decided, or still can be, given some write-once registers.
 
-Consensus on one value, in the form of Howard and Mortier (A generalised solution to distributed
-consensus, 2019; the talk Liberating distributed consensus): each server has registers R0, R1, ...,
-written at most once, with a value or with nil, which is "never a value". The registers with one
-number are a register set, and each register set has its quorums. A value is decided when a quorum
-of servers holds it in one register set.
+This is consensus on one value in the form of Howard and Mortier (A generalised solution to
+distributed consensus, 2019; the talk Liberating distributed consensus). Each server has registers
+R0, R1, ... A register is written at most once, with a value or with nil, which means "never a
+value". The registers with the same number form a register set, and each register set has its own
+quorums. A value is decided when a quorum of servers holds it in one register set.
 
-An epoch of a replicated log is a register set for each of its entries: to store an entry in an
-epoch is to write its register, and to promise a later epoch is to write nil into the empty ones
-before.
+In a replicated log, each epoch is a register set for each index. Storing an entry writes the
+epoch's register. Promising an epoch writes nil into the empty registers of all earlier epochs.
 
-Rules, for a client that writes v into register set r:
+A client that writes the value v into register set r keeps these rules:
 
-D1. It puts out a value only if it has read it from a whole quorum of one register set.
-D2. v is its own input, or a value that it has read.
-D3. No other value can be decided in r: one client owns r and writes one value (`owned`), or every
-    two quorums of r intersect.
-D4. No other value can be decided in the register sets before r: each of their quorums is No,
-    Maybe v or Yes v.
+D1. The client outputs a value only if it has read it from a whole quorum of one register set.
+D2. v is the client's own input, or a value that it has read.
+D3. No other value can be decided in r. Either one client owns r and writes one value (`owned`), or
+    any two quorums of r intersect.
+D4. No other value can be decided before r: each earlier quorum is No, Maybe v or Yes v.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,11 +26,11 @@ from coord.frozen import frozen
 from coord.quorums.expression import replicas_of
 
 NIL: Final = "-"
-"""Written: this register never has a value."""
+"""The register is written, and will never have a value."""
 UNWRITTEN: Final = "_"
-"""Read, and nothing is written there yet; it may be by now."""
+"""The register was empty when it was read; it may be written by now."""
 UNKNOWN: Final = "?"
-"""Not read."""
+"""The register was not read."""
 BLANKS: Final = (NIL, UNWRITTEN, UNKNOWN)
 
 Registers = Mapping[int, str]
@@ -40,16 +38,16 @@ Registers = Mapping[int, str]
 
 
 class Outcome(Enum):
-    """What can become of a quorum."""
+    """What a quorum can still decide."""
 
     NO = "No"
-    """It decides nothing, whatever happens."""
+    """Nothing, whatever happens."""
     MAYBE = "Maybe"
-    """If it decides, it decides this value."""
+    """At most this value."""
     YES = "Yes"
     """It has decided this value."""
     ANY = "Any"
-    """It may decide any value."""
+    """Any value."""
 
 
 @frozen
@@ -57,7 +55,6 @@ class Decision:
     """The state of one quorum of one register set."""
 
     kind: Outcome
-    """What can become of it."""
     value: str = ""
     """The value of Maybe and Yes; empty for the others."""
 
@@ -65,7 +62,7 @@ class Decision:
         return f"{self.kind.value} {self.value}".rstrip()
 
     def allows(self, value: str) -> bool:
-        """Tell whether it decides no other value (D4)."""
+        """Tell whether the quorum can decide no other value (D4)."""
         return self.kind is Outcome.NO or (self.value == value and self.kind is not Outcome.ANY)
 
 
@@ -75,10 +72,10 @@ ANY: Final = Decision(Outcome.ANY)
 
 @frozen
 class QuorumTable:
-    """Register set -> its quorums."""
+    """The quorums of each register set."""
 
     starts: tuple[tuple[int, tuple[int, ...]], ...]
-    """From this register set on: these minimal quorums, as masks. Ascending, from 0."""
+    """Pairs of a register set and the minimal quorums (masks) from there on; ascending from 0."""
 
     def quorums(self, register: int) -> tuple[int, ...]:
         """Return the quorums of a register set."""
@@ -100,10 +97,10 @@ def decision_table(states: Sequence[Registers], quorums: QuorumTable) -> Decisio
 def client_table(
     states: Sequence[Registers], quorums: QuorumTable, owned: frozenset[int] = frozenset()
 ) -> DecisionTable:
-    """Classify each quorum by what a client may conclude from what it has read.
+    """Classify each quorum by what a client may conclude from the registers that it has read.
 
-    It knows more than the registers say, since everybody keeps the rules: whoever wrote v into r
-    had made sure that nothing else is decided before r, and in r as well where r is `owned`.
+    The rules let it conclude more than the registers say. The writer of v into r made sure that no
+    other value is decided before r, nor in r itself if r is `owned`.
     """
     table: DecisionTable = [
         dict.fromkeys(quorums.quorums(number), ANY) for number in range(len(states))
@@ -114,9 +111,9 @@ def client_table(
                 _rule_out(table[number], server)
             elif content not in BLANKS:
                 everywhere = number in owned
-                _settle(table[number], content, None if everywhere else server)
+                _restrict(table[number], content, None if everywhere else server)
                 for earlier in table[:number]:
-                    _settle(earlier, content, None)
+                    _restrict(earlier, content, None)
     for number, registers in enumerate(states):
         for quorum in table[number]:
             found = _decision(registers, quorum)
@@ -127,12 +124,12 @@ def client_table(
 
 @frozen
 class Verdict:
-    """What may be written into a register set, as far as earlier ones are concerned (D4)."""
+    """The values that the earlier register sets allow a client to write (D4)."""
 
     is_free: bool
-    """Any value."""
+    """Any value is allowed."""
     values: tuple[str, ...] = ()
-    """Else one of these; with none, more has to be read first."""
+    """Otherwise one of these. If there is none, the client must read more first."""
 
     def allows(self, value: str) -> bool:
         """Tell whether this value may be written."""
@@ -150,7 +147,7 @@ def verdict(table: DecisionTable, register: int) -> Verdict:
 
 
 def decided(table: DecisionTable) -> tuple[str, ...]:
-    """Return the values that are decided, sorted; more than one when a rule was broken."""
+    """Return the decided values, sorted. More than one means that a rule was broken."""
     found = {item.value for row in table for item in row.values() if item.kind is Outcome.YES}
     return tuple(sorted(found))
 
@@ -172,8 +169,8 @@ def _rule_out(row: dict[int, Decision], server: int) -> None:
             row[quorum] = NO
 
 
-def _settle(row: dict[int, Decision], value: str, server: int | None) -> None:
-    """Leave only one value to the quorums, to those with this server if one is given."""
+def _restrict(row: dict[int, Decision], value: str, server: int | None) -> None:
+    """Restrict the quorums to one value: all quorums, or only those that contain `server`."""
     for quorum, known in row.items():
         if server is None or quorum >> server & 1:
             is_open = known == ANY or known.allows(value)

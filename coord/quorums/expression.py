@@ -1,16 +1,15 @@
-"""Expressions: which sets of replicas suffice, as thresholds within thresholds.
+"""Expressions: nested thresholds that say which sets of replicas are quorums.
 
-`1+2` is any of the two, `1*2` both, `choose(2, 1, 2, 3)` two of three; parts may have weights. All
-are one thing: parts, their weights, and the weight that is needed. Rules:
+`1+2` is either replica, `1*2` is both, and `choose(2, 1, 2, 3)` is two of the three. Each is a
+`Threshold`: parts, their weights, and the weight that is needed. An expression *holds* for a set
+that contains a quorum. Sets are bit masks, in which replica r is bit r.
 
-X1. An expression is monotone: what holds for a set holds for each set that contains it.
-X2. The dual holds for exactly the sets that meet every set for which the expression holds. Where
-    the parts together weigh T and n is needed, the duals of the parts need T - n + 1: those which
-    are left out must be too light to suffice. Nothing is enumerated for it.
-X3. The highest position that a sufficient set has reached is found part by part: a threshold has
-    reached what those of its parts have which together first weigh enough, the furthest first.
-
-Sets are bit masks: replica r is bit r.
+X1. An expression that holds for a set holds for every superset.
+X2. The *dual* of an expression holds for exactly the sets that meet all its quorums. If the parts
+    weigh T in total and n is needed, the dual needs T - n + 1 of the parts' duals: the remaining
+    parts are then too light. This lists no quorums.
+X3. To find the highest position that a quorum has reached, a threshold sorts its parts by position,
+    highest first. The answer is the position of the part that completes the needed weight.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -38,7 +37,6 @@ class Single:
     """One replica."""
 
     replica: int
-    """Its id; 0 or more."""
 
     @property
     def support(self) -> int:
@@ -54,11 +52,11 @@ class Single:
         return positions.get(self.replica, -1)
 
     def dual(self) -> "Expression":
-        """Return the same: only itself meets it."""
+        """Return itself: a set meets the replica only by containing it."""
         return self
 
     def leaves(self) -> Iterator[int]:
-        """Give the replica."""
+        """Yield the replica."""
         yield self.replica
 
     def __str__(self) -> str:
@@ -67,18 +65,17 @@ class Single:
 
 @frozen
 class Threshold:
-    """Parts that suffice when those which hold weigh enough."""
+    """Holds when the parts that hold weigh at least `need`."""
 
     need: int
-    """The weight that suffices; from 1 to that of all parts."""
+    """From 1 to the total weight."""
     parts: "tuple[Expression, ...]"
-    """At least one."""
     weights: tuple[int, ...]
     """One for each part, positive."""
     support: int = attrs.field(init=False, eq=False, repr=False)
     """The replicas that the expression names, as a mask."""
     counted: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
-    """The replicas, where it only counts different ones; else nothing."""
+    """The replicas, if the parts are distinct replicas of weight 1; otherwise empty."""
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.need <= sum(self.weights) or min(self.weights) < 1:
@@ -92,7 +89,7 @@ class Threshold:
         object.__setattr__(self, "counted", tuple(singles) if counts else ())
 
     def holds(self, mask: int) -> bool:
-        """Tell whether the set contains one that suffices."""
+        """Tell whether the set contains a quorum."""
         if self.counted:
             return (mask & self.support).bit_count() >= self.need
         lacking = self.need
@@ -104,7 +101,7 @@ class Threshold:
         return False
 
     def highest(self, positions: dict[int, int]) -> int:
-        """Return the greatest position which a sufficient set has reached, or -1 (X3)."""
+        """Return the highest position that a quorum has reached, or -1 (X3)."""
         if self.counted:
             each = [positions.get(replica, -1) for replica in self.counted]
             each.sort()
@@ -122,18 +119,18 @@ class Threshold:
         return -1
 
     def dual(self) -> "Expression":
-        """Return what holds for exactly the sets that meet every sufficient one (X2)."""
+        """Return the expression that holds for the sets that meet every quorum (X2)."""
         parts = tuple([part.dual() for part in self.parts])
         return Threshold(sum(self.weights) - self.need + 1, parts, self.weights)
 
     def leaves(self) -> Iterator[int]:
-        """Give the replicas as often as they stand."""
+        """Yield each replica as often as the expression names it."""
         for part in self.parts:
             yield from part.leaves()
 
     @property
     def sign(self) -> str:
-        """What stands between its parts: "+" for any, "*" for all; "" for any other choice."""
+        """The operator between the parts: "+" for any, "*" for all, "" for other thresholds."""
         if len(self.parts) != sum(self.weights):
             return ""
         return {1: "+", len(self.parts): "*"}.get(self.need, "")
@@ -149,7 +146,7 @@ class Threshold:
 
 
 def _bracketed(part: "Expression", sign: str) -> str:
-    """A part of a sum or product as it must be written there."""
+    """Write a part of a sum or product, in brackets if it needs them."""
     inner = part.sign if isinstance(part, Threshold) else ""
     is_apart = inner == "" or (inner == "*" and sign == "+")
     return str(part) if is_apart else f"({part})"
@@ -159,7 +156,7 @@ Expression = Single | Threshold
 
 
 def choose(need: int, parts: Sequence[Expression]) -> Expression:
-    """Return "so many of these"; raise ValueError where there are not so many."""
+    """Return "`need` of these parts"; raise ValueError if there are too few."""
     if len(parts) == need == 1:
         return parts[0]
     return Threshold(need, tuple(parts), (1,) * len(parts))
@@ -176,5 +173,5 @@ def all_of(parts: Sequence[Expression]) -> Expression:
 
 
 def count_of(need: int, replicas: Iterable[int]) -> Expression:
-    """Return "so many of these replicas"."""
+    """Return "`need` of these replicas"."""
     return choose(need, [Single(replica) for replica in replicas])

@@ -1,12 +1,12 @@
-"""Grammar: how a quorum system is read from text, word by word, within bounds.
+"""The tokens of a quorum system's text, and the grammar of its expressions.
 
     expression = product { "+" product }            any of them
     product    = part { "*" part }                  all of them
     part       = number | "(" expression ")" | "choose" "(" number { "," weighed } ")"
     weighed    = expression [ "=" number ]          in choose: a part and its weight
 
-A text comes from a file, a command line or the log. Whatever it holds, reading it takes little time
-and ends with a system or a QuorumError of one short sentence.
+The text comes from a file, a command line or the log. The limits below keep parsing quick for any
+text, and each error is a QuorumError of one short sentence.
 """
 
 import re
@@ -17,21 +17,20 @@ from coord.quorums.system import QuorumError
 TEXT_MAX = 4000
 """Characters of a text: room for 255 replicas with a weight each."""
 NUMBER_MAX = 1_000_000
-"""Sizes and weights go up to this."""
+"""The largest size or weight."""
 REPLICA_MAX = 255
-"""Ids of replicas go up to this."""
 DEPTH_MAX = 20
-"""Brackets within brackets."""
+"""The deepest nesting of brackets."""
 
 _TOKEN = re.compile(r"\s*([0-9]+|[A-Za-z]+|[\[\](),=+*])")
 
 
 class Tokens:
-    """A text, taken from the left in numbers, words and signs."""
+    """A text as numbers, words and signs, which are consumed from the left."""
 
     def __init__(self, text: str) -> None:
         if len(text) > TEXT_MAX:
-            raise QuorumError(f"the text is {len(text)} characters long; at most {TEXT_MAX} may be")
+            raise QuorumError(f"the text has {len(text)} characters; the limit is {TEXT_MAX}")
         self._tokens: list[str] = []
         self._place = 0
         end, text = 0, text.rstrip()
@@ -44,7 +43,7 @@ class Tokens:
 
     @property
     def all(self) -> tuple[str, ...]:
-        """Every token, taken or not."""
+        """Every token, consumed or not."""
         return tuple(self._tokens)
 
     @property
@@ -53,25 +52,25 @@ class Tokens:
         return self._tokens[self._place] if self._place < len(self._tokens) else ""
 
     def take(self) -> str:
-        """Return the next token and go on."""
+        """Consume and return the next token."""
         token = self.next
         self._place += 1
         return token
 
     def accept(self, token: str) -> bool:
-        """Go on if this is next; tell whether it was."""
+        """Consume this token if it is next; tell whether it was."""
         if self.next != token:
             return False
         self._place += 1
         return True
 
     def expect(self, token: str) -> None:
-        """Go on; raise QuorumError if this is not next."""
+        """Consume this token; raise QuorumError if it is not next."""
         if not self.accept(token):
             raise QuorumError(f"{token!r} is expected, not {self.found()}")
 
     def number(self, meaning: str) -> int:
-        """Return the number that is next; raise QuorumError if there is none, or a huge one."""
+        """Consume a number; raise QuorumError if none is next, or if it is too large."""
         token = self.next
         if not token.isdecimal():
             raise QuorumError(f"{meaning} is expected, not {self.found()}")
@@ -81,11 +80,11 @@ class Tokens:
         return int(token)
 
     def found(self) -> str:
-        """What is next, for a complaint."""
+        """Describe the next token for an error message."""
         return excerpt(self.next) if self.next else "the end"
 
     def sizes(self, kind: str, names: str) -> dict[str, int]:
-        """Return the rest as sizes, each name at most once: `L=4 R=2`."""
+        """Consume the rest as sizes such as `L=4 R=2`, each name at most once."""
         sizes: dict[str, int] = {}
         listed = " and ".join(f"{name}=" for name in names)
         while self.next:
@@ -100,9 +99,9 @@ class Tokens:
 
 
 def greatest_id(text: str) -> int:
-    """Return the greatest replica id that a text names; 0 where it names none.
+    """Return the greatest replica id that a text names; 0 if it names none.
 
-    A number is an id unless it is a size, a weight, or how many to choose.
+    Every number is an id, except sizes, weights and the first argument of `choose`.
     """
     tokens = ["", "", *Tokens(text).all]
     ids = [
@@ -116,14 +115,14 @@ def greatest_id(text: str) -> int:
 
 
 def excerpt(text: str) -> str:
-    """Quote a text, cut where it is long."""
+    """Quote a text, cut to 40 characters."""
     return repr(text if len(text) <= 40 else text[:37] + "...")
 
 
 def read_expression(tokens: Tokens, depth: int = 0) -> Expression:
-    """Read an expression; raise QuorumError where there is none."""
+    """Read an expression; raise QuorumError if none is next."""
     if depth > DEPTH_MAX:
-        raise QuorumError(f"brackets stand more than {DEPTH_MAX} deep")
+        raise QuorumError(f"brackets are nested more than {DEPTH_MAX} deep")
     products = [_read_product(tokens, depth)]
     while tokens.accept("+"):
         products.append(_read_product(tokens, depth))
@@ -160,7 +159,7 @@ def _read_choice(tokens: Tokens, depth: int) -> Expression:
     tokens.expect(")")
     total = sum(weights)
     if not 1 <= need <= total or 0 in weights:
-        raise QuorumError(f"choose({need}, ...) of parts that weigh {total} is no choice")
+        raise QuorumError(f"choose({need}, ...) must choose 1 to {total}, with weights above 0")
     return (
         choose(need, parts)
         if total == len(parts)

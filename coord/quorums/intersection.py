@@ -1,16 +1,15 @@
-"""Intersection: do the quorums meet that must, and if not, which ones miss each other.
+"""Checks that quorums meet, and finds examples when they do not.
 
-For a commit every election quorum must meet every replication quorum. For the fast path, where a
-recovery sees only part of a fast quorum, it must meet every two fast quorums in one replica.
+Every election quorum must meet every replication quorum. With the fast path it must also share a
+voter with any two fast quorums, because a new leader sees only a part of each.
 
-An election side that is the dual of the replication side is safe as it stands; so are two
-thresholds over the same weights that together need more than there is. Else each minimal
-replication quorum is tried against the dual of the election side.
+Two cases need no search: the election side is the dual of the replication side, or both are
+thresholds over the same weights and together need more than the total. Otherwise each minimal
+replication quorum is tested against the dual of the election side.
 
-Minimal quorums are the sets that suffice while none of their parts does. They are found by deciding
-replica after replica whether it is in. A branch ends where the set suffices, or where all that is
-left would not; so each branch leads to a quorum, and time goes with their number. There may be very
-many: the work is bounded.
+A *minimal* quorum has no replica to spare. The search decides for one replica after another whether
+it is in the set. A branch ends when the set is a quorum or can no longer become one, so the time
+grows with the number of quorums. WORK_MAX bounds it.
 """
 
 from collections.abc import Iterator
@@ -18,15 +17,15 @@ from collections.abc import Iterator
 from coord.quorums.expression import Expression, Threshold, replicas_of
 
 WORK_MAX = 1_000_000
-"""Replicas looked at in one enumeration: about half a second."""
+"""The replicas that one search may visit: about half a second."""
 
 
 class TooManyQuorumsError(Exception):
-    """The minimal quorums are too many to be listed."""
+    """There are too many minimal quorums to list."""
 
 
 def minimal_quorums(expression: Expression) -> Iterator[int]:
-    """Give each minimal quorum once, as a mask; raise TooManyQuorumsError when it takes long."""
+    """Yield each minimal quorum once, as a mask; raise TooManyQuorumsError beyond WORK_MAX."""
     replicas = replicas_of(expression.support)[::-1]
     left_over = [0] * (len(replicas) + 1)
     for place in range(len(replicas) - 1, -1, -1):
@@ -47,7 +46,7 @@ def minimal_quorums(expression: Expression) -> Iterator[int]:
 
 
 def smallest_within(expression: Expression, mask: int) -> int:
-    """Return a minimal quorum of a set that contains one; it keeps the lowest ids it can."""
+    """Return a minimal quorum within a set that contains one, preferring low ids."""
     for replica in replicas_of(mask)[::-1]:
         smaller = mask & ~(1 << replica)
         if expression.holds(smaller):
@@ -60,13 +59,13 @@ def _is_minimal(expression: Expression, mask: int) -> bool:
 
 
 FAST_QUORUMS_MAX = 1000
-"""Fast quorums are looked at in pairs: half a second for so many."""
+"""Fast quorums are checked in pairs, which takes half a second for this many."""
 
 
 def missing_pair(elects: Expression, replicates: Expression) -> tuple[int, int] | None:
-    """Return an election and a replication quorum without a common replica; None if all meet.
+    """Return an election quorum and a replication quorum that do not meet; None if all do.
 
-    Raises TooManyQuorumsError when it takes too long to say.
+    Raises TooManyQuorumsError if the search takes too long.
     """
     meets = elects.dual()
     if meets == replicates or _outweigh(elects, replicates, times=1):
@@ -78,9 +77,9 @@ def missing_pair(elects: Expression, replicates: Expression) -> tuple[int, int] 
 
 
 def missing_triple(elects: Expression, fast: Expression) -> tuple[int, int, int] | None:
-    """Return an election quorum and two fast ones that share no replica; None if all do.
+    """Return an election quorum and two fast quorums that share no replica; None if all do.
 
-    Raises TooManyQuorumsError when it takes too long to say.
+    Raises TooManyQuorumsError if the search takes too long.
     """
     meets = elects.dual()
     if _outweigh(elects, fast, times=2):
@@ -97,7 +96,7 @@ def missing_triple(elects: Expression, fast: Expression) -> tuple[int, int, int]
 
 
 def _outweigh(elects: Expression, other: Expression, *, times: int) -> bool:
-    """Tell whether an election quorum and so many others weigh too much to share no replica."""
+    """Tell whether weight alone makes an election quorum share a replica with `times` others."""
     if not isinstance(elects, Threshold) or not isinstance(other, Threshold):
         return False
     is_alike = (elects.parts, elects.weights) == (other.parts, other.weights)

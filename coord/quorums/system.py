@@ -1,15 +1,13 @@
-"""What every quorum system answers.
+"""Quorum systems, and the questions that each one answers.
 
-An *election quorum* (Q1) promises a new leader its epoch; a *replication quorum* (Q2) holds what
-is committed. The one rule: every election quorum meets every replication quorum. Nothing else
-needs to intersect, because epochs are owned: grids and two election quorums without a common
-replica are safe. Where the fast path is used, an election quorum also meets every two *fast
-quorums* in one replica.
+An *election quorum* (Q1) promises a new leader its epoch. A *replication quorum* (Q2) stores an
+entry to commit it. Every election quorum must meet (share a voter with) every replication quorum.
+Two election quorums need not meet, because each epoch has one owner. With the fast path, every
+election quorum must also share a voter with any two *fast quorums*.
 
-A system is an expression for each side. Everything is derived from these, for any kind of system.
-
-Every predicate is monotone: what holds for a set holds for each set that contains it. Replicas
-outside the system are ignored, so a caller may pass observers and strangers along.
+A system has one `Expression` for each kind of quorum, its *sides*, and derives every answer from
+them. A superset of a quorum is a quorum. Replicas that are not voters are ignored, so a caller may
+pass observers along.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,7 +18,7 @@ from coord.quorums.intersection import TooManyQuorumsError, listed, missing_pair
 
 
 class QuorumError(ValueError):
-    """A quorum system that is not one: bad text, or two quorums that miss each other."""
+    """The text of a quorum system is wrong, or two quorums that must meet do not."""
 
 
 class QuorumSystem:
@@ -33,13 +31,9 @@ class QuorumSystem:
     """The voters, ascending."""
 
     elects: Expression
-    """What an election quorum is."""
-
     replicates: Expression
-    """What a replication quorum is."""
-
     replicates_fast: Expression | None
-    """What a fast quorum is; None where the fast path is not used."""
+    """None without the fast path."""
 
     def __init__(
         self,
@@ -51,10 +45,10 @@ class QuorumSystem:
         fast: Expression | None = None,
         rules: tuple[str, str] = ("", ""),
     ) -> None:
-        """Make a system, or raise QuorumError where quorums miss each other.
+        """Make a system; raise QuorumError if quorums that must meet do not.
 
-        `rules` are appended to the two complaints: what the sizes must fulfil, where sizes say it;
-        the second for the fast path.
+        `rules` says which sizes would be safe. The first text ends the error about a replication
+        quorum, the second the error about fast quorums.
         """
         self.text = text
         self.members = tuple(sorted(set(members)))
@@ -62,9 +56,9 @@ class QuorumSystem:
         self.replicates = replicates
         self.replicates_fast = fast
         self.meets_elections = elects.dual()
-        """What holds for the sets that meet every election quorum."""
+        """Holds for the sets that meet every election quorum."""
         self.meets_replications = replicates.dual()
-        """What holds for the sets that meet every replication quorum."""
+        """Holds for the sets that meet every replication quorum."""
         self._check_members()
         self._check_intersection(rules)
 
@@ -85,11 +79,11 @@ class QuorumSystem:
         return self.meets_replications.holds(mask_of(replicas))
 
     def missing_for_election(self, replicas: AbstractSet[int]) -> str:
-        """Say in a few words what the set lacks of an election quorum; "" when nothing."""
+        """Say in a few words which voters the set lacks for an election; "" for none."""
         return lack(self.elects, mask_of(replicas))
 
     def missing_for_replication(self, replicas: AbstractSet[int]) -> str:
-        """Say in a few words what the set lacks of a replication quorum; "" when nothing."""
+        """Say in a few words which voters the set lacks for a commit; "" for none."""
         return lack(self.replicates, mask_of(replicas))
 
     def highest_replicated(self, positions: dict[int, int]) -> int:
@@ -128,15 +122,15 @@ class QuorumSystem:
                 )
         except TooManyQuorumsError:
             raise QuorumError(
-                "it has too many quorums to show that all of them meet; "
-                "leave the election side out, and it is the one that fits"
+                "there are too many quorums to check that they all meet; "
+                "omit election=, and coord derives a safe one"
             ) from None
 
 
 class Joint(QuorumSystem):
-    """What is needed while an ensemble changes: a quorum of each of these systems.
+    """The system during a change of the ensemble: a quorum of each of these systems.
 
-    Its text is for people: there is no way to configure it.
+    Its text is only for display; `parse` does not read it.
     """
 
     def __init__(self, systems: Sequence[QuorumSystem]) -> None:
@@ -148,18 +142,18 @@ class Joint(QuorumSystem):
         )
 
     def _check_intersection(self, rules: tuple[str, str]) -> None:
-        """Quorums of each system meet its others: that was checked."""
+        """Check nothing: each of the systems was checked when it was made."""
 
 
 def joint(systems: Sequence[QuorumSystem]) -> QuorumSystem:
-    """Return the system whose quorums hold one of each of these."""
+    """Return the system whose quorums contain a quorum of each of these systems."""
     return systems[0] if len(systems) == 1 else Joint(systems)
 
 
 def lack(expression: Expression, mask: int) -> str:
-    """Say in a few words what a set lacks to suffice; "" when nothing.
+    """Say in a few words which replicas a set lacks to be a quorum; "" for none.
 
-    `2 of 3, 4, 5`; `1 of 1, 3 and 1 of 2, 4`; where parts have weights, `weight 3 of 1=3, 2`.
+    Examples: `2 of 3, 4, 5`; `1 of 1, 3 and 1 of 2, 4`; with weights, `weight 3 of 1=3, 2`.
     """
     if expression.holds(mask):
         return ""

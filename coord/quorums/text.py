@@ -1,16 +1,16 @@
-"""The text form of a quorum system, as it stands in a configuration and in the log.
+"""The text form of a quorum system, as configurations and the log hold it.
 
-| text                                     | what replicates                         |
+| text                                     | replication quorum                      |
 |------------------------------------------|-----------------------------------------|
 | `majority`, `majority even`              | more than half; half of an even number  |
 | `simple L=4 R=2`, `simple L=4 R=2 F=4`   | any R voters                            |
-| `weighted 1=3 2=1 3=1 R=3`               | so much weight                          |
+| `weighted 1=3 2=1 3=1 R=3`               | voters that weigh R                     |
 | `hierarchical [1,2,3] [4,5,6] [7,8,9]`   | enough weight in enough groups          |
 | `grid [[1,2,3],[4,5,6]]`                 | a column                                |
 | `replication=(1+2)*(3+4)`, `election=…`  | an expression                           |
 
-What is read prints itself in the same form, with nothing left to be derived from N that was not
-derived before: `parse(system.text, voters).text == system.text`.
+A parsed system has a normalised text, in which an omitted L or R is filled in: `parse(system.text,
+voters).text == system.text`.
 """
 
 from collections.abc import Callable, Iterable
@@ -21,10 +21,9 @@ from coord.quorums.system import QuorumError, QuorumSystem
 
 
 class Counting(QuorumSystem):
-    """Any `election` voters are an election quorum, any `replication` a replication quorum.
+    """Any `election` voters (L) elect a leader, and any `replication` voters (R) commit.
 
-    With L + R > N any two such sets share a replica. The fast path (F voters at once, without the
-    leader) needs that an election quorum meets any two fast quorums in one: L + 2 F > 2 N.
+    Among N voters that is safe if L + R > N. Fast quorums of F voters also need L + 2 F > 2 N.
     """
 
     def __init__(
@@ -47,7 +46,7 @@ class Counting(QuorumSystem):
         self.replication = replication
         self.fast = fast
         super().__init__(
-            text or _simple_text(election, replication, fast),
+            text or f"simple L={election} R={replication}" + ("" if fast is None else f" F={fast}"),
             voters,
             elects=count_of(election, voters),
             replicates=count_of(replication, voters),
@@ -73,15 +72,15 @@ def read_majority(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
 
 
 def read_simple(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
-    """Read what follows `simple`: `L=4 R=2 F=4`, of which one of L and R is enough."""
+    """Read what follows `simple`: `L=4 R=2 F=4`. F and one of L and R are optional."""
     sizes = _read_sizes(tokens, "simple", len(voters))
     return Counting(voters, election=sizes["L"], replication=sizes["R"], fast=sizes.get("F"))
 
 
 def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
-    """Read the sizes L, R and, if it is there, F; `whole` is what all voters count together.
+    """Read L, R and optionally F; `whole` is the number or total weight of the voters.
 
-    Of L and R one may be left out: it is the least that is safe with the other.
+    An omitted L or R becomes the smallest size that is safe with the other.
     """
     sizes = tokens.sizes(kind, "LRF")
     if "L" not in sizes and "R" not in sizes:
@@ -91,16 +90,11 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
     return sizes
 
 
-def _simple_text(election: int, replication: int, fast: int | None) -> str:
-    tail = "" if fast is None else f" F={fast}"
-    return f"simple L={election} R={replication}{tail}"
-
-
 def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """Read what follows `weighted`: a weight for each voter, then `L=`, `R=` and `F=`.
 
-    With `weighted 1=3 2=1 3=1 R=3` replica 1 alone replicates, or nobody without it. Weight 0 is a
-    voter that never counts.
+    With `weighted 1=3 2=1 3=1 R=3`, replica 1 commits alone and the others cannot commit without
+    it. A voter of weight 0 never counts.
     """
     weights = _read_weights(tokens, voters)
     total = sum(weights.values())
@@ -139,7 +133,7 @@ def _read_weights(tokens: Tokens, voters: tuple[int, ...]) -> dict[int, int]:
 
 
 def weighing(need: int, weights: dict[int, int]) -> Expression:
-    """Return "replicas of so much weight"; need is from 1 to the whole weight."""
+    """Return "replicas that weigh `need`", which is from 1 to the total weight."""
     heavy = {replica: weight for replica, weight in sorted(weights.items()) if weight}
     if len(heavy) == 1:
         return Single(next(iter(heavy)))
@@ -150,9 +144,9 @@ def weighing(need: int, weights: dict[int, int]) -> Expression:
 def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """Read what follows `hierarchical`: groups, then `groups=` and `members=`.
 
-    ZooKeeper's rule: more than half of the weight in more than half of the groups replicates. A
-    voter may have a weight, `[1=2,2,3]`; a group without weight never counts. `groups=K` asks for K
-    of the groups instead, `members=M` for weight M in each. The election side is the dual.
+    By default, as in ZooKeeper, a commit needs more than half of the weight in more than half of
+    the groups. `[1=2,2,3]` gives a voter a weight; a group of weight 0 never counts. `groups=K`
+    asks for K groups instead, and `members=M` for weight M in each. The election side is the dual.
     """
     groups = _read_groups(tokens, voters)
     heavy = [group for group in groups if any(group.values())]
@@ -169,7 +163,7 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
 
 
 def _enough_of(group: dict[int, int], members: int | None) -> Expression:
-    """Return "replicas of weight `members` in this group"; None: of more than half its weight."""
+    """Return "replicas of weight `members` in this group"; None means more than half."""
     total = sum(group.values())
     weight = total // 2 + 1 if members is None else members
     if not 1 <= weight <= total:
@@ -194,7 +188,7 @@ def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]
 
 
 def _read_wanted(tokens: Tokens) -> dict[str, int]:
-    """Read how many groups are wanted, and how much weight in each, where the text says so."""
+    """Read the optional `groups=` and `members=`."""
     wanted: dict[str, int] = {}
     while tokens.next:
         name = tokens.take()
@@ -210,7 +204,7 @@ def _read_group(tokens: Tokens, seen: set[int]) -> dict[int, int]:
     while not group or tokens.accept(","):
         replica = tokens.number("a replica's id")
         if replica in seen:
-            raise QuorumError(f"replica {replica} stands twice")
+            raise QuorumError(f"replica {replica} is listed twice")
         seen.add(replica)
         group[replica] = tokens.number("a weight") if tokens.accept("=") else 1
     tokens.expect("]")
@@ -223,10 +217,10 @@ def _group_text(group: dict[int, int]) -> str:
 
 
 def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
-    """Read what follows `grid`: rows of equal length which together are the voters.
+    """Read what follows `grid`: rows of equal length that together list the voters.
 
-    Of `grid [[1,2,3],[4,5,6]]`, {1, 4}, {2, 5} and {3, 6} replicate. The election side is the dual,
-    one voter of every column. Two columns have no replica in common, and need not.
+    The columns are the replication quorums: {1, 4}, {2, 5} and {3, 6} in `grid [[1,2,3],[4,5,6]]`.
+    An election needs one voter of every column. Two columns need not meet.
     """
     rows: list[list[int]] = []
     tokens.expect("[")
@@ -240,7 +234,7 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     cells = [replica for row in rows for replica in row]
     for replica in cells:
         if cells.count(replica) > 1 or replica not in voters:
-            why = "stands twice" if replica in voters else "is not among the voters"
+            why = "is listed twice" if replica in voters else "is not among the voters"
             raise QuorumError(f"replica {replica} {why}")
     if absent := [voter for voter in voters if voter not in cells]:
         raise QuorumError(f"replica {absent[0]} is not in the grid")
@@ -263,18 +257,17 @@ SIDES = ("replication", "election", "fast")
 
 
 def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
-    """Read the whole text: sides with an expression each.
+    """Read a text that gives an expression for `replication=`, `election=` or `fast=`.
 
-    Of `replication=` and `election=` one is enough: the other side is its dual. With both given,
-    they are checked against each other. A voter that no expression names has a copy of everything,
-    but nobody waits for it.
+    If one of the first two is omitted, it is the dual of the other. A voter that no expression
+    names stores every entry, but no quorum waits for it.
     """
     sides: dict[str, Expression] = {}
     while tokens.next:
         name = tokens.take()
         if name not in SIDES or name in sides:
             raise QuorumError(
-                f"replication=, election= and fast= stand once each, not {excerpt(name)}"
+                f"replication=, election= and fast= may each appear once, not {excerpt(name)}"
             )
         tokens.expect("=")
         sides[name] = read_expression(tokens)
@@ -303,7 +296,7 @@ _KINDS: dict[str, Callable[[Tokens, tuple[int, ...]], QuorumSystem]] = {
 
 
 def parse(text: str, members: Iterable[int]) -> QuorumSystem:
-    """Read a quorum system over these voters; raise QuorumError where it is bad or unsafe."""
+    """Read a quorum system over these voters; raise QuorumError if it is wrong or unsafe."""
     voters = tuple(sorted(set(members)))
     if not voters:
         raise QuorumError("a quorum system needs at least one voter")

@@ -1,11 +1,10 @@
-"""Tolerance: how many more voters may fail; and where too many have, what stops and what to do.
+"""How many more voters may fail; and if too many have failed, what stops and what to do.
 
-Both are found by trying sets of replicas, the smallest first. What ensembles there are has few; the
-work is bounded all the same, since a replica says this of itself while it serves.
+Both answers come from trying sets of replicas, the smallest first. TRIED_MAX bounds that work,
+because a replica computes them while it serves.
 
-While an ensemble changes, quorums of the old and of the new configuration are needed. So it bears
-what the weaker of the two bears: any k failures leave both their quorums if they leave each its
-own.
+During a change, an ensemble needs quorums of the old and of the new configuration. So it tolerates
+as many failures as the weaker of the two.
 """
 
 from collections.abc import Iterable
@@ -20,12 +19,12 @@ from coord.quorums.expression import Expression, Threshold, mask_of, replicas_of
 from coord.quorums.system import Joint, QuorumSystem, lack
 
 TRIED_MAX: Final = 4096
-"""Sets that are tried for one answer: some milliseconds, and the answer is kept."""
+"""The sets that are tried for one answer: a few milliseconds. Answers are cached."""
 RESCUE: Final = "or found a new ensemble with `coord rescue` if that is lost for good"
-HALF_WAY: Final = "; until the change of the ensemble is over, those of before are needed, too"
+HALF_WAY: Final = "; the previous quorums are needed too until the change is over"
 READMIT: Final = "`coord member readmit`"
 NAMED_MAX: Final = 3
-"""So many ways out are named where there are more."""
+"""A message names at most this many sets of replicas to start."""
 
 
 def shortage(
@@ -35,10 +34,10 @@ def shortage(
     *,
     has_leader: bool,
 ) -> str:
-    """Say which quorum is missing, what that stops, and what to do; "" when none is missing.
+    """Say which quorum is missing, what that stops, and what to do; "" if none is missing.
 
-    up: the voters that count, and are heard; the others as in `remedy`. But a leader that has a
-    replication quorum takes back who has lost its disk.
+    `up` and `voteless` are as in `remedy`. A leader that has a replication quorum readmits the
+    voteless replicas by itself.
     """
     elects, replicates = system.is_election_quorum(up), system.is_replication_quorum(up)
     if elects and replicates:
@@ -61,19 +60,18 @@ def shortage(
 def remedy(
     system: QuorumSystem, up: AbstractSet[int], voteless: AbstractSet[int] = frozenset()
 ) -> str:
-    """Say who is to be started so that a leader can be elected and can commit; "" when nobody.
+    """Say which replicas to start so that a leader can be elected and can commit; "" for none.
 
-    up: the voters that count, and are heard.
-    voteless: those that run without the disk with which they were admitted: to start them is of no
-    use.
+    `up` holds the voters that count and are heard. `voteless` holds those that run without their
+    admitted disk, so that starting them does not help.
     """
     return _remedy(system.elects, system.replicates, mask_of(up), mask_of(voteless))
 
 
 def spare(expression: Expression, up: AbstractSet[int]) -> int:
-    """Return how many more may fail, whichever they are, and a quorum is left; -1: none is there.
+    """Return how many more failures leave a quorum, whichever replicas fail; -1 if none is up.
 
-    Where there are very many ways to fail, it is at least so many.
+    If there are too many sets to try, the result is a lower bound.
     """
     return _spare(expression, mask_of(up) & expression.support)
 
@@ -125,7 +123,7 @@ def _spare(expression: Expression, up: int) -> int:
 
 
 def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
-    """The smallest sets that help, in words."""
+    """Describe the smallest sets of replicas that would complete the quorums."""
     size = len(found[0])
     if size == 1:
         return named([replica for (replica,) in found], "or")
@@ -139,48 +137,37 @@ def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
 
 @frozen
 class LiveVoters:
-    """The voters of one configuration."""
+    """The quorum system of one configuration, and its voters that count and are heard."""
 
     system: QuorumSystem
-    """What their quorums are."""
     up: frozenset[int]
-    """Those whose word counts, and who are there."""
 
 
 @frozen
 class Tolerance:
-    """So many more may fail, whichever they are; -1: too many have."""
+    """How many more voters may fail, whichever they are; -1 if too many have failed."""
 
     led: int
-    """While the leader goes on: writes do."""
+    """Writes go on, if the leader is not among them."""
     orphaned: int
-    """When the leader is among them: another can take its place."""
+    """A new leader can be elected too, so the leader may be among them."""
 
     def __str__(self) -> str:
         if self.led < 0:
             return "writes stop"
-        if self.orphaned < 0:
-            return f"{self._while_led}, and this leader could not be replaced"
-        if self.orphaned < self.led:
-            return (
-                f"{self._while_led} while this leader goes on, {self.orphaned} where it must be"
-                " replaced"
-            )
-        return self._while_led
-
-    @property
-    def _while_led(self) -> str:
+        failures = "one more failure" if self.led == 1 else f"{self.led} more failures"
+        text = f"the ensemble tolerates {failures}"
         if not self.led:
-            return "the next failure may stop writes"
-        return f"any {_counted(self.led)} more may fail"
+            text = "the next failure may stop writes"
+        if self.orphaned < 0:
+            return f"{text}, and this leader could not be replaced"
+        if self.orphaned < self.led:
+            return f"{text} while this leader lives, or {self.orphaned} if it must be replaced"
+        return text
 
 
 def tolerance(*bodies: LiveVoters) -> Tolerance:
-    """Return what is borne while the quorums of all these are needed."""
+    """Return the tolerance while quorums of all these configurations are needed."""
     led = min(spare(body.system.replicates, body.up) for body in bodies)
     elects = min(spare(body.system.elects, body.up) for body in bodies)
     return Tolerance(led, min(led, elects))
-
-
-def _counted(number: int) -> str:
-    return "one" if number == 1 else str(number)

@@ -45,11 +45,11 @@ async def test_who_may_fail_is_said_before_anything_changes(servers):
         reconfig = ReconfigClient(zk)
         reply = await reconfig.preview("quorums=simple L=4 R=2")
         assert list(phases(reply.before, reply.after)) == [
-            "before: voters 1, 2, 3, 4 and 5, majority: any 2 more may fail",
-            "during: quorums of both are needed: any 2 more may fail while this leader goes on, 1"
-            " where it must be replaced",
-            "after:  voters 1, 2, 3, 4 and 5, simple L=4 R=2: any 3 more may fail while this leader"
-            " goes on, 1 where it must be replaced",
+            "before: voters 1, 2, 3, 4 and 5, majority: the ensemble tolerates 2 more failures",
+            "during: quorums of both are needed: the ensemble tolerates 2 more failures while this"
+            " leader lives, or 1 if it must be replaced",
+            "after:  voters 1, 2, 3, 4 and 5, simple L=4 R=2: the ensemble tolerates 3 more"
+            " failures while this leader lives, or 1 if it must be replaced",
         ]
         assert (await reconfig.look()).before == reply.before
         with pytest.raises(ReconfigError, match="only the super user"):
@@ -77,7 +77,9 @@ async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
         await reconfig.change(joining, leaving)
         assert dropped.is_set()
     found = (await reconfig.look()).after
-    assert abilities(found).startswith("voters 1, 2, 3 and 4, simple L=4 R=3: any one more")
+    assert abilities(found).startswith(
+        "voters 1, 2, 3 and 4, simple L=4 R=3: the ensemble tolerates one"
+    )
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,11 @@ STOPPED = "writes stop: start replica 2 or 3 ("
 @pytest.mark.parametrize(
     ("rows", "status", "words"),
     [
-        ([LEADER, replica(2), replica(3)], WELL, "writes and reads work: any one more may fail"),
+        (
+            [LEADER, replica(2), replica(3)],
+            WELL,
+            "writes and reads work: the ensemble tolerates one more failure",
+        ),
         (
             [replica(1, "leader", "1 3"), SECOND_DOWN, replica(3)],
             NOT_SERVING,

@@ -131,7 +131,7 @@ def test_a_hand_over_passes_the_leadership_on_without_a_silence(delay_us):
     ensemble.node(old).resign()
     ensemble.await_leader(other_than=old)
     assert ensemble.now_ms - began_ms < ensemble.plan.election_ms
-    assert not ensemble.node(old).is_resigning
+    assert not ensemble.node(old)._role.is_resigning
     ensemble.commit()
 
 

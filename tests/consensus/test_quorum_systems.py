@@ -64,15 +64,15 @@ def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
     for number in ensemble.followers[:3]:
         ensemble.hosts[number].slow_until = 1 << 62  # 20 ms for each write
     node, limits = ensemble.node(leader), ensemble.plan.limits
-    lags, windows = [], []
+    lags, in_flight = [], []
     for _ in range(100):
         ensemble.commit(size=200, limit_ms=60)
         ensemble.run(5)
         lags.append(majority_lag(node))
-        windows.append(max(each.window_bytes for each in node._role.progress.values()))
+        in_flight.append(max(each.in_flight_bytes for each in node._role.progress.values()))
     assert ensemble.leader == leader
     assert 1 < max(lags) < 20
-    assert max(windows) < limits.window + limits.message
+    assert max(in_flight) < limits.in_flight + limits.message
 
 
 def test_proposals_are_refused_beyond_what_may_be_uncommitted_or_the_leaders_own_disk_takes():

@@ -14,7 +14,7 @@ from tests.ensemble.probe import Probe
 from tests.ensemble.processes import wait_for
 from tests.ensemble.servers import CoordEnsemble, kazoo
 
-WHOLE = "voters 1, 2 and 3, majority: any one more may fail"
+WHOLE = "voters 1, 2 and 3, majority: the ensemble tolerates one more failure"
 
 
 @contextmanager

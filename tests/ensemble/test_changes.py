@@ -74,4 +74,4 @@ def test_members_and_quorums_change_and_sessions_go_on(ensemble):
         assert "name others with --quorums" in refused("member", "remove", "4,5")
         assert done("member", "remove", "4", "--quorums", "majority") == "removed: replica 4"
         assert client.retry(client.exists, "/mine")
-    assert "majority: any one more may fail" in done("member", "list")
+    assert "majority: the ensemble tolerates one more failure" in done("member", "list")

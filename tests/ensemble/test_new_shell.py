@@ -55,7 +55,7 @@ def test_the_manuals_upgrade_loop_ends(shell):
     done = shell(f"for n in 2 3 4; do coord serve --log-level error $n.toml & done\n{loop}")
     assert done.returncode == 0
     assert "COORD_HOSTS=127.0.0.2:2181,127.0.0.3:2181,127.0.0.4:2181" in done.stderr
-    assert done.stdout.endswith("writes and reads work: any one more may fail\n")
+    assert done.stdout.endswith("writes and reads work: the ensemble tolerates one more failure\n")
 
 
 def test_a_stopped_replica_is_found_by_its_file(shell):

@@ -22,11 +22,22 @@ NINE = "hierarchical [1,2,3] [4,5,6] [7,8,9]"
     ("text", "count", "down", "words"),
     [
         ("majority", 1, "", "the next failure may stop writes"),
-        ("majority", 3, "", "any one more may fail"),
-        ("majority", 5, "", "any 2 more may fail"),
+        ("majority", 3, "", "the ensemble tolerates one more failure"),
+        ("majority", 5, "", "the ensemble tolerates 2 more failures"),
         ("majority", 3, "12", "writes stop"),
-        (FLEX, 5, "", "any 3 more may fail while this leader goes on, 1 where it must be replaced"),
-        (FLEX, 5, "12", "any one more may fail, and this leader could not be replaced"),
+        (
+            FLEX,
+            5,
+            "",
+            "the ensemble tolerates 3 more failures while this leader lives,"
+            " or 1 if it must be replaced",
+        ),
+        (
+            FLEX,
+            5,
+            "12",
+            "the ensemble tolerates one more failure, and this leader could not be replaced",
+        ),
         (FLEX, 5, "123", "the next failure may stop writes, and this leader could not be replaced"),
     ],
 )

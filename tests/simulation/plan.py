@@ -9,7 +9,9 @@ from coord.consensus.settings import Limits
 from coord.operations.slices import BUDGET, Budget
 from coord.quorums import Counting, QuorumError, parse
 
-SMALL = Limits(message=1500, window=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000)
+SMALL = Limits(
+    message=1500, in_flight=4000, tail=2500, uncommitted=20_000, history=6000, apply=4000
+)
 """So small that every bound is met in a run of seconds."""
 
 TINY = Budget(session=2, entry=1, counted=2)

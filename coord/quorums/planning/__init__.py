@@ -1,6 +1,6 @@
-"""What a quorum system is good for: figures, comparisons, and what the loss of replicas means.
+"""The planner: figures of a quorum system, comparisons, and the effects of failures.
 
-Everything is computed from the expressions that the replicas themselves evaluate.
+It computes everything from the same expressions that the replicas evaluate.
 """
 
 from coord.quorums.planning.analysis import Analysis, Assumptions, Side, TooLargeError, analyse

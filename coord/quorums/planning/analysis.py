@@ -18,18 +18,18 @@ __all__ = ["Analysis", "Assumptions", "Side", "TooLargeError", "analyse"]
 
 @attrs.frozen
 class Assumptions:
-    """What the figures rest on."""
+    """The inputs of the figures, besides the quorum system."""
 
     p: float = 0.01
     """Probability that a replica is down at a given moment, independently of the others."""
     mttf_h: float = 720.0
-    """Mean time until a replica that is up fails, in hours."""
+    """Mean time to failure of one replica, in hours."""
     mttr_h: float = 1.0
-    """Mean time until a replica that failed is up again, in hours."""
+    """Mean time to repair of one replica, in hours."""
     election_s: float = 1.5
-    """Mean time from the loss of the leader until a new one serves, where one can be elected."""
+    """Mean time from the loss of the leader until a new one serves, if one can be elected."""
     delays: Delays | None = None
-    """Between the voters; None: replies come at random times, in units of their mean."""
+    """The delays between the voters. With None, replies take random times with a mean of 1."""
 
 
 @attrs.frozen
@@ -39,11 +39,11 @@ class Side:
     quorums: int
     """How many minimal quorums there are."""
     smallest: int
-    """Replicas in the smallest."""
+    """The size of the smallest quorum."""
     resilience: int
-    """So many replicas may be down, whichever they are, and a quorum is left."""
+    """How many replicas may be down, whichever they are, with a quorum left."""
     load: float
-    """Probability with which the busiest replica is asked, if quorums are chosen well; see load."""
+    """The probability that the busiest replica is in a well-chosen quorum; see `load`."""
     unavailable: float
     """Probability that no quorum is up."""
 
@@ -58,39 +58,38 @@ class Analysis:
     """The figures of a system under some assumptions."""
 
     text: str
-    """The system."""
     voters: int
-    """How many."""
     election: Side
-    """For promises."""
     replication: Side
-    """For commits. The leader's own log is written every time, so its own load is 1."""
+    """The leader writes every entry to its own log, so its own load is 1."""
     slack: int
-    """So many replicas may have lost their disks without notice, and quorums still meet in one."""
+    """How many replicas may lose their disks unnoticed while quorums still share an intact one."""
     fast: int
-    """The least number of voters that would do as fast quorums: F, with 2 F > 2 N - L."""
+    """The smallest safe size of a fast quorum: F, with 2 F > 2 N - L."""
     client_wait: float | None
-    """Mean wait of a client at any replica for its write, in ms; None without delays."""
+    """How long a client at any replica waits for a write, on average, in ms; None without
+    delays."""
     fast_wait: float | None
-    """The same if a fast quorum committed without the leader, and no two writes met: that of the
-    system where it names one, else any `fast` voters."""
+    """The same on the fast path without collisions: with the system's fast quorums, or else
+    `fast`."""
     commit_wait: float
     """Mean wait of a commit for its quorum: ms, or units of a reply's mean delay."""
     failover_wait: float
-    """Mean wait of a new leader for its quorums, in the same unit; infinite: never."""
+    """Mean wait of a new leader for its quorums, in the same unit; infinite if none can be
+    elected."""
     downtime_min: float
     """Minutes a year without service."""
 
     @property
     def copies(self) -> int:
-        """Replicas that hold an entry when it is committed, at least."""
+        """The least number of replicas that hold an entry when it is committed."""
         return self.replication.smallest
 
 
 def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
-    """Compute the figures of a system; raise TooLargeError where that would take minutes.
+    """Compute the figures of a system; raise TooLargeError if that would take minutes.
 
-    Raises ValueError where the delays are not those of as many replicas.
+    Raises ValueError if the delays are for another number of replicas.
     """
     delays = assumptions.delays
     if delays is not None and delays.count != len(system.members):
@@ -144,7 +143,7 @@ def _side(classes: Classes, expression: Expression, p: float) -> Side:
 
 
 def _unavailable(classes: Classes, expression: Expression, p: float) -> float:
-    """Return the probability that those who are up do not suffice; small ones without rounding."""
+    """Return the probability that no quorum is up. Summing keeps small results exact."""
     return sum(
         classes.ways(state) * (1 - p) ** sum(state) * p ** (sum(classes.sizes) - sum(state))
         for state in classes.states()

@@ -1,7 +1,7 @@
-"""Candidates: the systems worth a look for so many replicas, and which of them none other beats.
+"""Lists quorum systems for a number of replicas, and keeps those that no other one beats.
 
-The replicas are taken in an order, the best connected first where delays are known: groups, rows
-and "the first few" are made of neighbours in it.
+If delays are known, the replicas are ordered with the best connected first. Groups, rows and
+subsets are made of neighbours in that order.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,9 +13,9 @@ from coord.quorums.system import QuorumError
 from coord.quorums.text import parse
 
 VOTERS_MAX = 12
-"""With more, the comparison would take minutes."""
+"""With more voters, the comparison would take minutes."""
 CLOSE = 1e-9
-"""Figures that differ by less, relatively, are the same."""
+"""Figures whose relative difference is smaller count as equal."""
 
 
 class Objective(Enum):
@@ -42,7 +42,7 @@ def plan(count: int, assumptions: Assumptions, objective: Objective) -> list[Ana
 
 
 def texts(order: Sequence[int]) -> Iterator[str]:
-    """Give the text of each candidate over these replicas; some mean the same, or nothing safe."""
+    """Yield the text of each candidate system; some are equivalent, and some unsafe."""
     count = len(order)
     yield "majority"
     if count % 2 == 0:
@@ -63,7 +63,7 @@ def texts(order: Sequence[int]) -> Iterator[str]:
 
 
 def _rectangles(order: Sequence[int], rows: int) -> Iterator[str]:
-    """The grid with so many rows, and so many groups of neighbours."""
+    """Yield the grid with this many rows, and the hierarchies with this many groups."""
     columns = len(order) // rows
     yield f"grid [{','.join(_listed(order[n::rows]) for n in range(rows))}]"
     groups = " ".join(_listed(order[n : n + columns]) for n in range(0, len(order), columns))
@@ -78,7 +78,7 @@ def _listed(replicas: Sequence[int]) -> str:
 
 
 def _order(count: int, delays: Delays | None) -> list[int]:
-    """The voters, those first whose replies the others have soonest."""
+    """Return the voters, sorted by how soon their replies reach the others."""
     if delays is None or delays.count != count:
         return list(range(1, count + 1))
     remoteness = [
@@ -89,7 +89,7 @@ def _order(count: int, delays: Delays | None) -> list[int]:
 
 
 def _figures(analysis: Analysis) -> tuple[float, ...]:
-    """What is compared; less is better."""
+    """Return the figures to compare; less is better."""
     return (
         analysis.replication.unavailable,
         analysis.election.unavailable,
@@ -105,7 +105,7 @@ def _is_same(one: Analysis, other: Analysis) -> bool:
 
 
 def _beats(one: Analysis, other: Analysis) -> bool:
-    """Tell whether one is nowhere worse, and somewhere better."""
+    """Tell whether a system is worse in no figure and better in some."""
     pairs = _pairs(one, other)
     return any(_is_less(a, b) for a, b in pairs) and not any(_is_less(b, a) for a, b in pairs)
 
@@ -119,7 +119,7 @@ def _is_less(a: float, b: float) -> bool:
 
 
 def _rank(analysis: Analysis, objective: Objective) -> tuple[float, ...]:
-    """What the objective puts first, then what breaks the tie."""
+    """Return the objective's figure, and then those that break a tie."""
     commit = (analysis.commit_wait, analysis.failover_wait)
     match objective:
         case Objective.LATENCY:

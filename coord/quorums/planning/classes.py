@@ -1,9 +1,9 @@
-"""Classes: replicas that can stand for each other, so that sets need only be counted.
+"""Groups interchangeable replicas into classes, so that the planner counts instead of listing sets.
 
-Two replicas are in one class when both sides of the system stay what they are with the two
-exchanged. Then it matters only how many of each class a set holds: a *state*. A majority of nine
-has 10 states where there are 512 sets, a grid of three by three 64; where no two replicas are
-alike, states are sets.
+Two replicas are in one class if swapping them changes neither side of the system. A set is then
+described by its *state*: how many replicas of each class it holds. A majority of nine has 10 states
+for its 512 sets, and a grid of three by three has 64. If no two replicas are alike, each set is a
+state.
 """
 
 from collections.abc import Iterator
@@ -14,10 +14,10 @@ from coord.quorums.expression import Expression, Single
 from coord.quorums.system import QuorumSystem
 
 STATES_MAX = 20_000
-"""Figures of systems with more states are not computed: they would take minutes."""
+"""With more states, the figures would take minutes."""
 
 State = tuple[int, ...]
-"""How many replicas of each class."""
+"""How many replicas of each class a set holds."""
 
 
 class TooLargeError(Exception):
@@ -47,11 +47,11 @@ class Classes:
             raise TooLargeError
 
     def states(self) -> Iterator[State]:
-        """Give every state."""
+        """Yield every state."""
         return product(*[range(size + 1) for size in self.sizes])
 
     def mask(self, state: State) -> int:
-        """Return a set of this state."""
+        """Return one set that has this state."""
         mask = 0
         for alike, count in zip(self.members, state, strict=True):
             for replica in alike[:count]:
@@ -59,7 +59,7 @@ class Classes:
         return mask
 
     def sufficient(self, expression: Expression) -> set[State]:
-        """Return the states for whose sets one side of the system, or its dual, holds."""
+        """Return the states for which a side of the system, or its dual, holds."""
         return {state for state in self.states() if expression.holds(self.mask(state))}
 
     def minimal(self, expression: Expression) -> list[State]:
@@ -73,26 +73,26 @@ class Classes:
 
 
 def ways(sizes: State, state: State) -> int:
-    """Return in how many ways so many can be taken out of classes of these sizes."""
+    """Return how many sets have a state, given the sizes of the classes."""
     return prod([comb(size, count) for size, count in zip(sizes, state, strict=True)])
 
 
 def below(state: State) -> Iterator[State]:
-    """Give the states with one replica less."""
+    """Yield the states with one replica less."""
     for place, count in enumerate(state):
         if count:
             yield (*state[:place], count - 1, *state[place + 1 :])
 
 
 def above(state: State, sizes: State) -> Iterator[tuple[int, State]]:
-    """Give the states with one replica more, each with the place of that one's class."""
+    """Yield the states with one replica more, each with the number of that replica's class."""
     for place, count in enumerate(state):
         if count < sizes[place]:
             yield place, (*state[:place], count + 1, *state[place + 1 :])
 
 
 def _canonical(expression: Expression, names: dict[int, int]) -> str:
-    """Write an expression with replicas renamed, the same for every order of its parts."""
+    """Write an expression with renamed replicas, independently of the order of its parts."""
     if isinstance(expression, Single):
         return str(names.get(expression.replica, expression.replica))
     parts = sorted(

@@ -1,22 +1,19 @@
-"""Downtime: for how much of a long time nothing can be committed, elections included.
+"""Downtime: the long-run share of time in which nothing can be committed, elections included.
 
-Replicas fail and are repaired one by one, at random, independently of each other. While there is a
-leader and a replication quorum is up, the ensemble serves. It stops serving when the leader fails,
-or when no replication quorum is left; then a new leader needs both quorums up, and some time.
-Whoever is up is equally likely to be the leader.
+Replicas fail and are repaired independently and at random. The ensemble serves while it has a
+leader and a replication quorum is up. After it loses either, a new leader needs both quorums and
+some time. Each replica that is up is equally likely to lead.
 
-Who is up does not depend on who leads, so how often each state of the classes occurs is known, and
-only for how much of that there is a leader is to be solved for: one equation a state, which settle
-when they are gone through again and again, the full states first.
+Which replicas are up does not depend on the leader, so the probability of each state (`classes`) is
+known. The unknown is the part of that probability with a leader. That gives one equation for each
+state, and they are solved by iteration, the states with most replicas first.
 """
-
-from collections.abc import Mapping
 
 from coord.quorums.planning.classes import Classes, State, above, below
 
 SWEEPS_MAX = 20_000
 PRECISION = 1e-10
-"""Relative change of the result at which it is settled."""
+"""The iteration ends when the result changes by less than this fraction."""
 
 
 def share_without_service(
@@ -28,9 +25,9 @@ def share_without_service(
     repairs: float,
     leads: float,
 ) -> float:
-    """Return the share of time without service, by the rates of failure, repair and election.
+    """Return the share of time without service, given the rates of failure, repair and election.
 
-    `fails` and `repairs` are for one replica, all three per the same unit of time.
+    `fails` and `repairs` are for one replica. All three rates use the same unit of time.
     """
     up = repairs / (fails + repairs)
     occurs = {s: _occurs(classes, s, up) for s in classes.states()}
@@ -47,7 +44,7 @@ def share_without_service(
             for other, share in inflow:
                 found += share * served[other]
             served[state] = found / rate
-        total = _sum(served)
+        total = sum(sorted(served.values()))
         if abs(total - known) <= PRECISION * abs(1 - total):
             break
         known = total
@@ -67,11 +64,11 @@ def _equation(
     repairs: float,
     begins: float,
 ) -> tuple[float, list[tuple[State, float]], float]:
-    """Return how fast a served state ends, from where it comes how fast, and how fast it begins."""
+    """Return the rates of a state with service: out, in from each neighbour, and in by election."""
     count = sum(state)
     rate = count * fails + (sum(classes.sizes) - count) * repairs + begins
     inflow = [
-        (more, more[place] * fails * count / (count + 1))  # somebody else than the leader fails
+        (more, more[place] * fails * count / (count + 1))  # a follower fails
         for place, more in above(state, classes.sizes)
         if more in commits
     ]
@@ -82,7 +79,3 @@ def _equation(
             )
             inflow.append((less, down * repairs))
     return rate, inflow, begins
-
-
-def _sum(served: Mapping[State, float]) -> float:
-    return sum(sorted(served.values()))

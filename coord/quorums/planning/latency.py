@@ -1,12 +1,11 @@
-"""Latency: how long a commit waits for its quorum, and a new leader for both.
+"""Latency: how long a commit and a new leader wait for their quorums.
 
-With measured delays, the reply of each replica comes at a known time, and the quorum is there when
-those that have replied suffice. Without, the replies come at random times (exponential, mean 1),
-and what is given is the mean time in units of that mean.
+With measured delays, each reply arrives at a known time, and the wait ends when the replies form a
+quorum. Without delays, replies take exponentially distributed times, and results are in units of
+their mean.
 
-A fail-over waits, after the silence that starts it, for two rounds with an election quorum (the
-pre-vote and the promises) and one with a replication quorum (the synchronisation), while the old
-leader is gone.
+A fail-over, after the silence that starts it, takes three round trips without the old leader. The
+pre-vote and the promises each need an election quorum, and the history a replication quorum.
 """
 
 from collections.abc import Iterable
@@ -33,15 +32,16 @@ class Delays:
     """How long messages take."""
 
     ms: tuple[tuple[float, ...], ...] = attrs.field(validator=_is_square)
-    """Row i, column j: from the i-th voter to the j-th, one way. On the diagonal: its disk."""
+    """Row i, column j is the one-way delay from voter i to voter j. The diagonal holds disk
+    writes."""
 
     @property
     def count(self) -> int:
-        """Between how many replicas."""
+        """The number of replicas."""
         return len(self.ms)
 
     def reply_ms(self, asker: int, other: int) -> float:
-        """Return when the asker has a reply that rests on the other's disk, its own included."""
+        """Return the time for a request, a write to the other's disk, and the reply."""
         there = self.ms[asker][other] + self.ms[other][asker] if asker != other else 0.0
         return there + self.ms[other][other]
 
@@ -53,7 +53,7 @@ class Waits:
     commit: float
     """From the proposal until a replication quorum has replied."""
     failover: float
-    """From the election's start until the new leader is established; infinite: it cannot be."""
+    """From the election's start until the new leader is established; infinite if it never is."""
 
 
 def measured_waits(system: QuorumSystem, delays: Delays) -> Waits:
@@ -72,16 +72,16 @@ def measured_waits(system: QuorumSystem, delays: Delays) -> Waits:
 
 @attrs.frozen
 class ClientWaits:
-    """Means over all replicas where a client may be, in ms, until its write is answered there."""
+    """How long a client waits for a write, in ms, averaged over the replicas that it may use."""
 
     led: float
-    """Through the leader, each replica as likely to lead as the others."""
+    """Through the leader, averaged over all leaders."""
     fast: float
-    """Where a fast quorum of voters commits without a leader, and no two writes meet."""
+    """On the fast path, without collisions."""
 
 
 def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> ClientWaits:
-    """Return what a client waits for its write, by either way."""
+    """Return how long a client waits for a write, through the leader and on the fast path."""
     voters = range(len(system.members))
     led = [_led_ms(system, delays, at, leader) for at in voters for leader in voters]
     alone = [_reached_ms(system, delays, at, voters, fast) for at in voters]
@@ -89,9 +89,9 @@ def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> Clie
 
 
 def _led_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> float:
-    """Until a write from one replica is committed there, as far as it knows.
+    """Return the time until a replica knows that its write is committed.
 
-    The leader tells it; or it finds out by itself, where its disk and the leader's are enough.
+    The leader tells it, or it counts itself if its disk and the leader's are a replication quorum.
     """
     voters = range(len(system.members))
     commit_ms = _reached_ms(system, delays, leader, voters, system.replicates)
@@ -136,7 +136,7 @@ def random_waits(classes: Classes, elects: set[State], commits: set[State]) -> W
 
 
 def _mean_wait(own: State, alive: State, suffices: set[State]) -> float:
-    """Return how long it takes until one's own vote and the replies to it suffice."""
+    """Return the mean time until a replica and those that have answered it are a quorum."""
     if alive not in suffices:
         return inf
     others = tuple([a - o for a, o in zip(alive, own, strict=True)])

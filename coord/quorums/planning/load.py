@@ -1,14 +1,13 @@
-"""Load: how busy the busiest replica is when quorums are chosen as well as can be.
+"""Load: how busy the busiest replica is when quorums are chosen as well as possible.
 
-A strategy picks each quorum with some probability; its load is the greatest probability with which
-a replica is picked, and the load of a system is that of its best strategy (Naor and Wool, The load,
-capacity and availability of quorum systems, 1998). One over it is the capacity: how many times the
-work of one replica the system can do. In a state of the classes each replica of a class is picked
-alike, which no strategy can improve on.
+A strategy picks each quorum with some probability. Its load is the highest probability with which
+any replica is picked, and the load of a system is that of its best strategy (Naor and Wool, The
+load, capacity and availability of quorum systems, 1998). It is optimal to pick the replicas of one
+class equally often, so states (`classes`) stand in for quorums.
 
-Finding it is a linear program: the most x with A x <= 1, where A holds the share of each class that
-a quorum takes; the load is one over the sum of x. It begins with x = 0, which is allowed, so the
-plain simplex method does.
+The linear program maximises the sum of x subject to A x <= 1, where A holds the share of each class
+that a quorum takes. The load is 1 over that sum. x = 0 is feasible, so the plain simplex method
+works.
 """
 
 from collections.abc import Sequence
@@ -17,7 +16,7 @@ from coord.quorums.planning.classes import State
 
 EPSILON = 1e-9
 PIVOTS_MAX = 10_000
-"""By Bland's rule it ends; this is for numbers too close to call."""
+"""Bland's rule guarantees an end; this limit guards against rounding errors."""
 
 
 def load(minimal: Sequence[State], sizes: State) -> float:
@@ -30,9 +29,9 @@ def load(minimal: Sequence[State], sizes: State) -> float:
 
 
 def greatest_sum(rows: list[list[float]], count: int) -> float:
-    """Return the most that the first variables sum to while each row is at most 1.
+    """Return the greatest sum of the first `count` variables with each row at most 1.
 
-    A row holds a coefficient for each variable, then for each row's slack.
+    A row holds a coefficient for each variable, and then one for each row's slack.
     """
     tableau = [[*row, 1.0] for row in rows]
     goal = [-1.0] * count + [0.0] * (len(rows) + 1)

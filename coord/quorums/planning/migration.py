@@ -1,9 +1,8 @@
-"""Migration: by which changes an ensemble gets from one quorum system to another.
+"""The changes that take an ensemble from one quorum system to another.
 
-Any system can follow any other: while the change is made, quorums of both are needed. Where voters
-come or go too, one at a time, the system on the way is to hold for each of their numbers. Of the
-ways there are, the one is taken that bears most failures at its weakest moment, and of these the
-shortest.
+Any system can follow any other, because a change needs quorums of both. Voters join and leave one
+at a time, so the system in between must be valid for each number of voters. The planner picks the
+sequence that tolerates most failures at its weakest moment, and among those the shortest.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,29 +16,27 @@ from coord.quorums.text import parse
 from coord.quorums.tolerance import LiveVoters, Tolerance, shortage, tolerance
 
 ALWAYS_LEGAL = "majority"
-"""Whoever the voters are."""
+"""This system is valid for any voters."""
 
 
 @attrs.frozen
 class Step:
-    """One change: a voter comes or goes, or the quorums change."""
+    """One change: a voter joins or leaves, or the quorums change."""
 
     joins: int
-    """Who becomes a voter; 0: nobody."""
+    """The new voter; 0 for none."""
     leaves: int
-    """Who votes no more; 0: nobody."""
+    """The removed voter; 0 for none."""
     quorums: str
-    """The system from then on."""
+    """The system after the change."""
     is_other_system: bool
-    """Whether that is another one, in its text form."""
+    """Whether its text differs from the previous system's."""
     during: Tolerance
-    """What is borne while it is made."""
     after: Tolerance
-    """What is borne then."""
     stops_with: Expression
-    """The sets without which it can neither begin nor end."""
+    """Holds for the sets of replicas whose failure blocks the change."""
     obstacle: str
-    """Why it cannot be made with those who are up, and what to do; "": it can."""
+    """Why the replicas that are up cannot make the change, and what to do; "" if they can."""
 
 
 def migration(old: QuorumSystem, new: QuorumSystem, down: Iterable[int] = ()) -> tuple[Step, ...]:
@@ -63,10 +60,10 @@ def _merit(way: tuple[Step, ...]) -> tuple[int, int, int]:
 def _way(
     old: QuorumSystem, new: QuorumSystem, growing: str, shrinking: str
 ) -> Iterator[QuorumSystem]:
-    """Give the systems on the way: one text while voters come, one while they go.
+    """Yield the systems in between, with one text while voters join and one while they leave.
 
-    Raises QuorumError where one does not hold. Its text is taken before the first voter comes or
-    goes where it holds by then, else with that voter.
+    A text takes effect before its first voter changes if it is valid by then, and otherwise with
+    that voter. Raises QuorumError if it is not valid for some step.
     """
     voters, last = set(old.members), old
     yield old

@@ -10,30 +10,29 @@ from coord.quorums.system import QuorumSystem, lack
 
 @attrs.frozen
 class Ability:
-    """What those who are up can do."""
+    """What the replicas that are up can do."""
 
     commits: bool
-    """A leader that is up commits: a replication quorum is up."""
+    """A live leader can commit: a replication quorum is up."""
     reads: bool
-    """A leader that is up confirms reads: those who are up meet every election quorum, and it
-    goes on leading, for which it must hear a replication quorum."""
+    """A live leader can confirm reads: it can commit, and the replicas meet every election
+    quorum."""
     elects: bool
-    """A candidate has its promises: an election quorum is up."""
+    """A candidate can get its promises: an election quorum is up."""
 
     @property
     def replaces(self) -> bool:
-        """If the leader is down, a new one can be elected and established."""
+        """Whether a new leader can be elected and established."""
         return self.elects and self.commits
 
 
 @attrs.frozen
 class NextFailure:
-    """One more replica that fails."""
+    """The effect of one more failed replica."""
 
     replica: int
-    """Which."""
     stops: tuple[str, ...]
-    """What stops with it, which went on until then: "commits", "reads", "elections"."""
+    """What its failure stops: "commits", "reads", "elections"."""
 
 
 @attrs.frozen
@@ -41,21 +40,18 @@ class Outlook:
     """A system with some replicas down."""
 
     text: str
-    """The system."""
     down: tuple[int, ...]
-    """Who is down, ascending."""
+    """Ascending."""
     now: Ability
-    """What the others can do."""
     missing_for_commits: str
-    """What they lack, in words; empty: nothing."""
+    """The replicas that a commit lacks, in words; "" for none."""
     missing_for_elections: str
-    """Likewise."""
     next_failures: tuple[NextFailure, ...]
     """One for each replica that is up and whose loss stops something."""
 
 
 def look_ahead(system: QuorumSystem, down: Iterable[int]) -> Outlook:
-    """Say what is possible while these are down; raise ValueError for one that is no voter."""
+    """Say what works while these replicas are down; raise ValueError if one is not a voter."""
     gone = set(down)
     if strangers := gone - set(system.members):
         raise ValueError(f"replica {min(strangers)} is not among the voters")
