@@ -16,8 +16,7 @@ from coord.storage.flush import Flush
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
 from coord.tasks.log_retention import BITE_BYTES, BITE_ENTRIES, LogRetention
-from coord.tasks.tree_transfers import TreeExport, TreeImport
-from coord.tasks.writer import Writer
+from coord.tasks.tree_transfers import JobRunner, TreeExport, TreeImport
 
 FLUSH_BYTES: Final = 8 << 20
 """Changes in memory, or applied entries since the last flush. A restart applies that much of the
@@ -39,7 +38,7 @@ class Checkpointer:
     def __init__(
         self,
         storage: Storage,
-        flusher: Writer,
+        flusher: JobRunner,
         tell: Callable[[str], None] = lambda _sentence: None,
     ) -> None:
         """`tell` takes a sentence about a transfer that ended too early, each time."""

@@ -1,12 +1,21 @@
 """A tree on its way to another replica, or from it: the driver's half of `replica.transfers`."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 from coord.replica.transfers import TransferBrokenError
 from coord.storage.errors import SnapshotError, TransferExpired
 from coord.storage.snapshots import SnapshotReader, SnapshotWriter
-from coord.tasks.writer import Writer
+
+
+class JobRunner(Protocol):
+    """Runs the jobs that write trees, in order: a `Writer`, or its stand-in in the simulation."""
+
+    def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Run `job` later, then `done` with its result."""
+
+    def run(self, job: Callable[[], Any]) -> None:
+        """Run `job` after those that wait, and wait for it."""
 
 
 class TreeExport:
@@ -35,7 +44,7 @@ class TreeImport:
     """A tree being received; its writes run in the flusher's thread."""
 
     def __init__(
-        self, name: str, target: SnapshotWriter, flusher: Writer, discard: Callable[[str], None]
+        self, name: str, target: SnapshotWriter, flusher: JobRunner, discard: Callable[[str], None]
     ) -> None:
         self.name = name
         self._discard = discard

@@ -14,6 +14,10 @@ from tests.simulation.invariants import require
 from tests.simulation.tree import Image
 
 
+class Crash(Exception):  # noqa: N818 - named for what happens
+    """The process stops here and now."""
+
+
 class SimulatedDisk:
     """The log and the hard state, which check what is written; a `LogReader`."""
 
@@ -124,8 +128,67 @@ class SimulatedDisk:
             require(is_one, "13: the current epoch and the history are not of one transaction")
 
 
-class ReplicaDisk(SimulatedDisk):
-    """A disk with trees, on which things go wrong."""
+class HostDisk(SimulatedDisk):
+    """The disk of a whole replica: it takes several writes at once, and its entries can rot."""
+
+    def __init__(self, disk_id: int) -> None:
+        super().__init__(disk_id)
+        self.witnessed = (0, 0)
+        """The current epoch and the end of the log as stored, even if entries have rotted since."""
+        self.is_full = False
+        self.is_suspected = False
+        """A damaged entry was found: the next start reads the whole log."""
+        self.hidden: list[LogEntry] = []
+        """The log from a damaged entry on, out of sight since the last start."""
+        self.new_chains: list[int] = []
+        """Entries that became durable and were not yet reported."""
+        self.unreadable: set[int] = set()
+        self._writes: deque[int] = deque()
+        """The writes under way, each by the number of its last transaction."""
+        self._durable: set[int] = set()
+        """Those of them that are durable."""
+
+    def begin(self, persists: list[Persist]) -> int:
+        """Begin to write; return the number of the write."""
+        self.under_way.extend(persists)
+        self._writes.append(persists[-1].number)
+        return self._writes[-1]
+
+    def finish(self) -> int:
+        """Show what was committed, in order; return the number of the last write."""
+        number = 0
+        while self._writes and self._writes[0] in self._durable:
+            number = self._writes.popleft()
+            self.sync(number)
+        return number
+
+    def forget_writes(self) -> None:
+        self.lose(0)
+        self._writes.clear()
+        self._durable.clear()
+
+    def hide_after(self, index: int) -> None:
+        self.hidden = self.entries[index - self.base.index :]
+        del self.entries[index - self.base.index :]
+
+    @property
+    def owes(self) -> bool:
+        epoch, last_index = self.witnessed
+        return epoch == self.hard.current_epoch and self.settled_index < last_index
+
+    def _store(self, persist: Persist) -> None:
+        owed = self.owes
+        if persist.entries or persist.snapshot is not None or persist.truncate_after is not None:
+            self.hidden = []
+        self.unreadable -= {entry.index for entry in persist.entries}
+        super()._store(persist)
+        self.new_chains += [entry.chain for entry in persist.entries]
+        if not (owed and self.owes):
+            self.witnessed = (self.hard.current_epoch, self.settled_index)
+
+
+class ReplicaDisk(HostDisk):
+    """A model of `coord.storage`, in memory: the log, and trees."""
 
     def __init__(self, disk_id: int, first_start: int) -> None:
         super().__init__(disk_id)
@@ -136,20 +199,6 @@ class ReplicaDisk(SimulatedDisk):
         """The named tree must not be used: another one has to come from the leader."""
         self.configuration = b""
         """A configuration in force at the base or later; b"" when none had to be kept."""
-        self.witnessed = (0, 0)
-        """Where the log ended and in which current epoch, whatever became unreadable since."""
-        self.is_full = False
-        self.is_suspected = False
-        """A damaged entry was found: at the next start the whole log is read."""
-        self.hidden: list[LogEntry] = []
-        """The log from a damaged entry on, out of sight since the last start."""
-        self.new_chains: list[int] = []
-        """Entries that became durable and were not yet reported."""
-        self.unreadable: set[int] = set()
-        self._writes: deque[int] = deque()
-        """Each that is under way: the number of its last transaction."""
-        self._durable: set[int] = set()
-        """Those of them that are durable."""
         self._trees_made = 1
 
     # ------------------------------------------------------------------- one life of a process
@@ -173,34 +222,18 @@ class ReplicaDisk(SimulatedDisk):
             what = "log begun anew at the tree"
         self.is_suspected = False
         above = set(range(after.index + 1, self.last_index + 1))
-        shown = min(self.unreadable & above, default=self.last_index + 1) - self.base.index - 1
-        self.hidden = self.entries[shown:]
-        del self.entries[shown:]
+        self.hide_after(min(self.unreadable & above, default=self.last_index + 1) - 1)
         return "log shown up to damage" if self.hidden else what
 
     def new_tree(self) -> str:
         self._trees_made += 1
         return f"tree.{self._trees_made}"
 
-    def begin(self, persists: list[Persist]) -> int:
-        """Begin to write; return the number of the write."""
-        self.under_way.extend(persists)
-        self._writes.append(persists[-1].number)
-        return self._writes[-1]
-
     def commit(self, number: int) -> None:
         """A write becomes durable."""
         if self.is_full:
             raise DiskFull("no room")
         self._durable.add(number)
-
-    def finish(self) -> int:
-        """Show what was committed, in order; return the number of the last write."""
-        number = 0
-        while self._writes and self._writes[0] in self._durable:
-            number = self._writes.popleft()
-            self.sync(number)
-        return number
 
     def crash(self, rng: random.Random) -> str:
         """The process stops: each write under way survives as a whole, or not at all.
@@ -213,27 +246,10 @@ class ReplicaDisk(SimulatedDisk):
         while self._writes and (self._writes[0] in self._durable or rng.random() < 0.4):
             self.sync(self._writes.popleft())
         is_done = not self._writes or self._writes[0] != first
-        self.lose(0)
-        self._writes.clear()
-        self._durable.clear()
+        self.forget_writes()
         return "a write was done, untold" if is_done else "unsynced data lost"
 
     # ----------------------------------------------------------------------------- transactions
-
-    @property
-    def owes(self) -> bool:
-        epoch, last_index = self.witnessed
-        return epoch == self.hard.current_epoch and self.settled_index < last_index
-
-    def _store(self, persist: Persist) -> None:
-        owed = self.owes
-        if persist.entries or persist.snapshot is not None or persist.truncate_after is not None:
-            self.hidden = []
-        self.unreadable -= {entry.index for entry in persist.entries}
-        super()._store(persist)
-        self.new_chains += [entry.chain for entry in persist.entries]
-        if not (owed and self.owes):
-            self.witnessed = (self.hard.current_epoch, self.settled_index)
 
     @property
     def floor(self) -> int:

@@ -6,9 +6,10 @@ from typing import Any
 from coord.replica.links import RemovedError
 from coord.storage.errors import DamagedEntry, DamagedTree, StorageError
 from tests.simulation.clock import DRIFT_PPM_MAX, MS, HostClock
-from tests.simulation.disk import ReplicaDisk
+from tests.simulation.disk import Crash, ReplicaDisk
+from tests.simulation.files import FileDisk
 from tests.simulation.invariants import require
-from tests.simulation.life import Crash, Life
+from tests.simulation.life import Life
 
 ROUND_US = 200
 """How long a round of the loop takes: what comes meanwhile is handled together in the next."""
@@ -32,7 +33,9 @@ class Host:
         self._alarm: tuple[Life, int] | None = None
         """Who sleeps, and until when by its clock."""
 
-    def _new_disk(self) -> ReplicaDisk:
+    def _new_disk(self) -> ReplicaDisk | FileDisk:
+        if self.world.plan.has_files:
+            return FileDisk(self.world, self.id)
         # The first start of a disk bears a time: that of a disk which replaces it is greater.
         return ReplicaDisk(self.world.random.randrange(1, 1 << 62), self.world.timeline.now // MS)
 
@@ -51,14 +54,17 @@ class Host:
         self.paused_until = self._busy_until = 0
         try:
             found = self.disk.open()
+            self.report_durable()
             if found:
                 self.world.counts[found] += 1
                 self.world.trace(found, self.id, self.disk.last_index)
             if self.disk.hidden and self.world.voters == 1:
                 raise DamagedEntry(self.disk.last_index + 1)
             self.life = Life(self)
-        except StorageError as error:
-            self._note_failure(error)
+        except (Crash, StorageError) as error:
+            self.disk.crash(self.world.random)
+            if isinstance(error, StorageError):
+                self._note_failure(error)
             return
         world, life = self.world, self.life
         world.counts["start"] += 1
@@ -71,6 +77,7 @@ class Host:
     def _note_failure(self, error: StorageError) -> None:
         """The disk has ended a life: a damaged one is replaced by its operator, as one must."""
         self.world.trace("disk fails", self.id, repr(error))
+        require(self.disk.is_damaged or self.disk.is_full, f"41: a sound disk fails: {error!r}")
         self.world.counts[f"found {type(error).__name__}"] += 1
         can_do_without = self.world.voters > 1 and self.disk.may_lack_tree
         if isinstance(error, DamagedTree) and can_do_without:
@@ -89,13 +96,16 @@ class Host:
         what = self.disk.crash(self.world.random)
         if what:
             self.world.counts[f"fault {what}"] += 1
-        self.world.invariants.durable((self.id, self.disk.disk_id), self.disk.new_chains)
-        self.disk.new_chains.clear()
+        self.report_durable()
         self.world.trace("stop", self.id, what)
         self.world.network.process_ended(life, is_silent=is_silent)
         for pipe in list(life.pipes.values()):
             pipe.server_died()
         self.world.invariants.ended(life)
+
+    def report_durable(self) -> None:
+        self.world.invariants.durable((self.id, self.disk.disk_id), self.disk.new_chains)
+        self.disk.new_chains.clear()
 
     def wipe(self) -> None:
         self.stop()
@@ -197,11 +207,13 @@ class Host:
             return
         try:
             self.disk.commit(number)
+        except Crash:
+            self.stop()
         except StorageError as error:
             self.stop()
             self._note_failure(error)
-            return
-        life.input(life.stored, number)
+        else:
+            life.input(life.stored, number)
 
     def disk_job(self, done: Callable[..., None], *arguments: Any) -> None:
         """Something else is done on the disk, beside the log; then the loop is told."""

@@ -1,29 +1,24 @@
 """One life of a replica: the real one, put together as the server does it, and its loop."""
 
-import attrs
-
 from coord import jute
 from coord.consensus.effects import Persist
-from coord.consensus.log import EntryKind, HardState
+from coord.consensus.log import EntryKind
 from coord.consensus.settings import NodeSettings
 from coord.operations.batch import operation_at
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal
-from coord.replica.driver import ClientLimits, RecoveredState, ReplicaSettings
+from coord.replica.driver import ClientLimits, ReplicaSettings
 from coord.replica.messages import MemberAddresses
 from coord.replica.replica import Replica
 from coord.state.store import Store
+from tests.simulation.disk import Crash
+from tests.simulation.files import FileStock
 from tests.simulation.network import LinkEnd
 from tests.simulation.pipe import ClientPipe
 from tests.simulation.stock import Stock
-from tests.simulation.tree import Image
 
 GATHER_US = 1000
 """While writes are gathered, the loop comes again after this time."""
-
-
-class Crash(Exception):  # noqa: N818 - named for what happens
-    """The process stops here and now."""
 
 
 class Life:
@@ -34,7 +29,7 @@ class Life:
     def __init__(self, host) -> None:
         self.host = host
         self.id = host.id
-        world, disk, clock = host.world, host.disk, host.clock
+        world, clock = host.world, host.clock
         plan = world.plan
         self.dirty: list[LinkEnd] = []
         """Ends of links with something to send or to close, in that order."""
@@ -46,16 +41,12 @@ class Life:
         self._is_held = False
         """Nothing is written beside the one that is under way."""
         self._handed_out = 0
-        self._stored = 0
         self._last_round_ms = self._back_ms = clock.now_ms()
         self._away_ms = 0
         self._crash_share = world.faults.crash_in_effects
-        image = Image(configuration=disk.configuration)
-        if not disk.distrust:
-            image = disk.check_fit()
-            world.counts["premise 10"] += 1
         world.counts["premise 14"] += 1
-        self.stock = Stock(self)
+        self.stock = FileStock(self) if plan.has_files else Stock(self)
+        recovered = self.stock.recovered()
         self.replica = Replica(
             ReplicaSettings(
                 node=self._settings(),
@@ -67,8 +58,8 @@ class Life:
                 ),
                 budget=plan.budget,
             ),
-            self._recovered(image),
-            self.stock,
+            recovered,
+            self.stock.snapshots,
             self,
             world.draw,
         )
@@ -76,7 +67,7 @@ class Life:
         self.clients, self.node = self.replica.clients, self.replica.node
         if plan.has_feeds:
             self._slice_events()
-        world.invariants.opened(image.point, self.replica.machine.digest)
+        world.invariants.opened(recovered.applied, self.replica.machine.digest)
 
     def _slice_events(self) -> None:
         self.clients.watches.few_watchers = 0
@@ -86,19 +77,6 @@ class Life:
     def _whereabouts(self) -> MemberAddresses:
         port = self.host.port
         return MemberAddresses(f"p{self.id}:{port}", f"c{self.id}:{port}")
-
-    def _recovered(self, image: Image) -> RecoveredState:
-        disk = self.host.disk
-        applied_index = disk.base.index if disk.distrust else image.point.index
-        return RecoveredState(
-            start=disk.start,
-            log=disk,
-            hard=self.recovered_hard(applied_index),
-            store=image.store(),
-            applied=image.point,
-            configuration=image.configuration,
-            lacks_state=disk.distrust,
-        )
 
     def _settings(self) -> NodeSettings:
         world, plan = self.host.world, self.host.world.plan
@@ -115,11 +93,6 @@ class Life:
             limits=plan.limits,
         )
 
-    def recovered_hard(self, applied_index: int) -> HardState:
-        """The hard state to start from; what is applied already is committed."""
-        hard = self.host.disk.hard
-        return attrs.evolve(hard, commit_index=max(hard.commit_index, applied_index))
-
     # ------------------------------------------------------------------- Driver of the replica
 
     def now_ms(self) -> int:
@@ -130,23 +103,19 @@ class Life:
         self.flush()
 
     def install(self) -> Store:
-        world, disk = self.host.world, self.host.disk
-        image = disk.check_fit()
-        made = list(disk.images)  # one that was received meanwhile is about to be named
-        disk.images = {name: disk.images[name] for name in made[made.index(disk.tree) :]}
-        self.stock.installed()
-        store = image.store()
-        world.invariants.opened(image.point, StateMachine(store).digest)
+        world = self.host.world
+        point, store = self.stock.install()
+        world.invariants.opened(point, StateMachine(store).digest)
         world.counts["snapshot installed"] += 1
-        world.trace("install", self.id, image.point.index)
+        world.trace("install", self.id, point.index)
         return store
 
     def name_tree(self, name: str) -> None:
-        self.host.disk.name_tree(name)
+        self.stock.name_tree(name)
 
     def applied(self, index: int, size: int) -> None:
         self.boundary()
-        self.stock.applied(size)
+        self.stock.applied(index, size)
         world = self.host.world
         first = world.invariants.applied(self.replica.applied, self.clients.machine.digest)
         if first is not None:
@@ -183,11 +152,9 @@ class Life:
         number = disk.finish()
         if not number:
             return  # one before it is not durable yet
-        disk.trim(self.stock.trim_to(self.replica.transfers.lowest_index))
+        self.stock.stored(number)
         world.counts["premise 13"] += 1
-        world.invariants.durable((self.id, disk.disk_id), disk.new_chains)
-        disk.new_chains.clear()
-        self._stored = number
+        self.host.report_durable()
         self.replica.stored(number)
 
     # --------------------------------------------------------------------------- the loop
@@ -208,7 +175,7 @@ class Life:
         self._check_expiries(self.clients.origin.next_number - number)
         self.flush()
         self._write()
-        self.stock.keep(self._handed_out, self._stored)
+        self.stock.keep(self._handed_out)
         host.world.invariants.observe(self, host.world.timeline.now)
         if replica.is_behind:
             host.world.counts["entries left for the next round"] += 1
@@ -269,7 +236,10 @@ class Life:
         if self._under_way and (holds or self._is_held):
             return
         self.boundary()
-        persists, self._unwritten, self._is_held = self._unwritten, [], holds
-        self._under_way += 1
-        self.host.commit_later(self.host.disk.begin(persists))
-        self.boundary()
+        number = self.stock.begin(self._unwritten)
+        self._is_held = holds or not number
+        if number:
+            self._unwritten = []
+            self._under_way += 1
+            self.host.commit_later(number)
+            self.boundary()

@@ -39,6 +39,11 @@ class ClientPipe:
             self.is_open = False
             self._world.timeline.at(300_000 if is_silent else 300, self._tell_server)
 
+    def hold_until(self, up_us: int, down_us: int) -> None:
+        """Let nothing that is sent from now on reach the replica, or the client, before then."""
+        self._up_arrival = max(self._up_arrival, up_us)
+        self._down_arrival = max(self._down_arrival, down_us)
+
     def server_died(self) -> None:
         self.note_attachment()
         self._later_down(self._ended)

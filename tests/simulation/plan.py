@@ -99,6 +99,8 @@ class Faults:
     """Mean time of a durable write."""
     crash_in_effects: float = 0.0
     """Chance of a crash at each boundary between two effects."""
+    cut_in_flush: float = 0.0
+    """Chance of a power cut during each flush of a real file."""
     crash: int = 0
     bounce: int = 0
     cut: int = 0
@@ -155,6 +157,8 @@ class Plan:
     """A host sleeps until its replica is due, as the real loop does; else it wakes every tick."""
     has_feeds: bool = False
     """Every watcher counts as a crowd: events go out in slices, and entries wait for them."""
+    has_files: bool = False
+    """Replicas run the real `coord.storage` on simulated devices, not a model of it."""
 
     @property
     def is_fast(self) -> bool:
@@ -167,7 +171,7 @@ class Plan:
         return range(1, self.voters + self.observers + 1)
 
 
-def _some(rng: random.Random, share: float, *means_ms: int) -> int:
+def sometimes(rng: random.Random, share: float, *means_ms: int) -> int:
     """Draw an interval, or never."""
     return rng.choice(means_ms) if rng.random() < share else 0
 
@@ -181,21 +185,21 @@ def draw_faults(rng: random.Random) -> Faults:
         delay_us=rng.choice((200, 500, 1500, 5000)),
         disk_us=rng.choice((100, 500, 2000, 6000)),
         crash_in_effects=rng.choice((0.0, 0.0, 0.0003, 0.001, 0.004)),
-        crash=_some(rng, 0.5, 400, 1000, 2500),
-        bounce=_some(rng, 0.4, 500, 1500),
-        cut=_some(rng, 0.5, 400, 1000, 2000),
-        clog=_some(rng, 0.4, 300, 1000),
-        unlink=_some(rng, 0.4, 200, 800),
-        mutiny=_some(rng, 0.4, 150, 500, 1500),
-        pause=_some(rng, 0.4, 300, 1000),
-        slow_disk=_some(rng, 0.3, 500, 1500),
-        full_disk=_some(rng, 0.2, 800, 2000),
-        wipe=_some(rng, 0.3, 600, 1500),
-        rot=_some(rng, 0.3, 500, 1500),
-        resign=_some(rng, 0.3, 600, 1500),
-        wall_jump=_some(rng, 0.3, 500, 1500),
-        client_cut=_some(rng, 0.6, 150, 600),
-        client_death=_some(rng, 0.4, 800, 2000),
+        crash=sometimes(rng, 0.5, 400, 1000, 2500),
+        bounce=sometimes(rng, 0.4, 500, 1500),
+        cut=sometimes(rng, 0.5, 400, 1000, 2000),
+        clog=sometimes(rng, 0.4, 300, 1000),
+        unlink=sometimes(rng, 0.4, 200, 800),
+        mutiny=sometimes(rng, 0.4, 150, 500, 1500),
+        pause=sometimes(rng, 0.4, 300, 1000),
+        slow_disk=sometimes(rng, 0.3, 500, 1500),
+        full_disk=sometimes(rng, 0.2, 800, 2000),
+        wipe=sometimes(rng, 0.3, 600, 1500),
+        rot=sometimes(rng, 0.3, 500, 1500),
+        resign=sometimes(rng, 0.3, 600, 1500),
+        wall_jump=sometimes(rng, 0.3, 500, 1500),
+        client_cut=sometimes(rng, 0.6, 150, 600),
+        client_death=sometimes(rng, 0.4, 800, 2000),
     )
 
 
@@ -229,8 +233,8 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
         log_kept=rng.choice((0, 5, 50)),
         faults=attrs.evolve(
             draw_faults(rng),
-            change=_some(changing, 0.4, 150, 400, 1000),
-            second_link=_some(linking, 0.3, 20, 100, 500),
+            change=sometimes(changing, 0.4, 150, 400, 1000),
+            second_link=sometimes(linking, 0.3, 20, 100, 500),
         ),
         has_local_sessions=local.random() < 0.2,
         writes_at_once=writing.choice((1, 1, 4)),

@@ -14,13 +14,16 @@ RECOVERY_MS = 30_000
 
 
 class Run:
+    world_class = World
+    draw_plan = staticmethod(draw_plan)
+
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         self.plan = plan
-        self.world = World(plan, is_traced=is_traced)
+        self.world = self.world_class(plan, is_traced=is_traced)
 
     @classmethod
     def of(cls, seed: int, *, is_traced: bool = False) -> "Run":
-        return cls(draw_plan(seed), is_traced=is_traced)
+        return cls(cls.draw_plan(seed), is_traced=is_traced)
 
     def to_the_end(self) -> None:
         """Run; raises Violation, or whatever the code under test raised."""
@@ -40,7 +43,7 @@ class Run:
             world.administrator.die()
         for client in world.clients:
             client.pace = 1  # whether all is answered is not to hang on how long they think
-        self._demand("start every replica", self._all_started)
+        self._demand("start every replica", self.world.start_all)
         self._demand("answer clients", lambda: world.answered >= self.plan.operations)
         for client in world.clients:
             client.is_working = False
@@ -71,15 +74,10 @@ class Run:
         if not self.world.run(RECOVERY_MS, holds):
             raise Violation(f"no progress: the ensemble cannot {what}")
 
-    def _all_started(self) -> bool:
-        for host in self.world.hosts.values():
-            host.start()
-        return all(host.life is not None for host in self.world.hosts.values())
-
     def _all_applied(self) -> bool:
         """That includes what a deposed leader has yet to send again, such as a late expiry."""
         lives = (host.life for host in self.world.hosts.values())
-        is_level = self._all_started() and self.world.is_level()
+        is_level = self.world.start_all() and self.world.is_level()
         return is_level and not any(life.clients.origin.pending for life in lives)
 
     def _all_idle(self) -> bool:
@@ -94,7 +92,7 @@ class Run:
         world, configuration = self.world, self.world.history.configuration
         members = {member.id: member for member in configuration.members}
         return (
-            self._all_started()  # damage may be found as late as now
+            self.world.start_all()  # damage may be found as late as now
             and world.hosts.keys() <= members.keys()
             and all(
                 host.life is not None

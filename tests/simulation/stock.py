@@ -1,32 +1,67 @@
-"""One replica's trees: when they are flushed, and how they are sent and received."""
+"""The log and the trees of one life on the disk model: flushes, trimming and transfers."""
 
 from collections.abc import Callable
 
-from coord.consensus.log import LogPosition
+import attrs
+
+from coord.consensus.effects import Persist
+from coord.consensus.log import HardState, LogPosition
+from coord.replica.driver import RecoveredState
 from coord.replica.transfers import TransferBrokenError
+from coord.state.store import Store
 from tests.simulation.tree import Image
 
 CHUNK_RECORDS = 8
 
 
 class Stock:
-    """The trees of one life; the driver's half of transfers."""
+    """The driver's half of storage and of transfers. `FileStock` does the same with real files."""
 
     def __init__(self, life) -> None:
         self._life = life
+        self.snapshots = self
         self.applied_bytes = 0
+        self._stored = 0
         self._unflushed = 0
         self._is_flushing = False
         self._waiting: tuple[int, Image] | None = None
         """A frozen tree, and the log write that must be durable before it is flushed."""
 
+    def recovered(self) -> RecoveredState:
+        disk, counts = self._life.host.disk, self._life.host.world.counts
+        image = Image(configuration=disk.configuration)
+        if not disk.distrust:
+            image = disk.check_fit()
+            counts["premise 10"] += 1
+        return RecoveredState(
+            start=disk.start,
+            log=disk,
+            hard=self.recovered_hard(disk.base.index if disk.distrust else image.point.index),
+            store=image.store(),
+            applied=image.point,
+            configuration=image.configuration,
+            lacks_state=disk.distrust,
+        )
+
+    def recovered_hard(self, applied_index: int) -> HardState:
+        """The hard state to start from; what is applied already is committed."""
+        hard = self._life.host.disk.hard
+        return attrs.evolve(hard, commit_index=max(hard.commit_index, applied_index))
+
+    def begin(self, persists: list[Persist]) -> int:
+        return self._life.host.disk.begin(persists)
+
+    def stored(self, number: int) -> None:
+        self._stored = number
+        self._life.host.disk.trim(self.trim_to(self._life.replica.transfers.lowest_index))
+
     # ------------------------------------------------------------------------------ flushing
 
-    def applied(self, size: int) -> None:
+    def applied(self, index: int, size: int) -> None:
         self.applied_bytes += size
         self._unflushed += 1
 
-    def keep(self, handed_out: int, stored: int) -> None:
+    def keep(self, handed_out: int) -> None:
         """Begin a flush when one is due; `handed_out` is the newest log write, which covers it."""
         life = self._life
         if life.host.disk.distrust:
@@ -36,7 +71,7 @@ class Stock:
             replica = life.replica
             image = Image.of(replica.machine.store, replica.applied, replica.configuration)
             self._waiting = (handed_out, image)
-        if self._waiting is not None and self._waiting[0] <= stored:
+        if self._waiting is not None and self._waiting[0] <= self._stored:
             image = self._waiting[1]
             self._waiting, self._is_flushing = None, True
             life.host.disk_job(self._flushed, life.host.disk.tree, image)
@@ -49,10 +84,18 @@ class Stock:
         self._life.host.disk.flush(name, image)
         self._life.host.world.counts["premise 11"] += 1
 
-    def installed(self) -> None:
-        """Another tree is served: what was to be flushed of the old one is not."""
+    def install(self) -> tuple[LogPosition, Store]:
+        """Serve the tree that the log names; a waiting flush of the old one is dropped."""
+        disk = self._life.host.disk
+        image = disk.check_fit()
+        made = list(disk.images)  # one that was received meanwhile is about to be named
+        disk.images = {name: disk.images[name] for name in made[made.index(disk.tree) :]}
         self._waiting = None
         self._unflushed = 0
+        return image.point, image.store()
+
+    def name_tree(self, name: str) -> None:
+        self._life.host.disk.name_tree(name)
 
     def trim_to(self, lowest_transfer: int | None) -> int:
         """The log is not needed up to this entry."""

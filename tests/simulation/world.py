@@ -15,6 +15,7 @@ from coord.state.permissions import digest_id
 from tests.simulation.administrator import CREDENTIAL, Administrator
 from tests.simulation.client import SimulatedClient
 from tests.simulation.clock import MS, Timeline
+from tests.simulation.device import Devices
 from tests.simulation.history import ObservedHistory
 from tests.simulation.host import Host
 from tests.simulation.invariants import Invariants
@@ -36,6 +37,7 @@ class World:
     pipe_class: type[ClientPipe] = ClientPipe
     settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
     """What the ensemble is founded with."""
+    devices: Devices
 
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         self.plan = plan
@@ -57,8 +59,8 @@ class World:
         self.pipes_made = 0
         self.hosts = {number: Host(self, number) for number in plan.replicas}
         self._ids_used = len(self.hosts)
-        for host in self.hosts.values():
-            host.start()
+        if not plan.has_files:  # else they start when `devices` are there
+            self.start_all()
         self.clients: list[SimulatedClient] = []
         self.dozing: SimulatedClient | None = None
         for _ in range(plan.clients):
@@ -77,6 +79,12 @@ class World:
     @property
     def living(self) -> list[int]:
         return [number for number, each in self.hosts.items() if each.life is not None]
+
+    def start_all(self) -> bool:
+        """Start the replicas that are down; return whether all run now."""
+        for host in self.hosts.values():
+            host.start()
+        return all(host.life is not None for host in self.hosts.values())
 
     def is_level(self, *numbers: int) -> bool:
         """Whether replicas, by default all that run, have applied all there is."""

@@ -14,6 +14,7 @@ from coord.consensus.messages import Ack
 from coord.consensus.node import Node
 from tests.simulation.disk import ReplicaDisk
 from tests.simulation.life import Life
+from tests.simulation.stock import Stock
 
 
 def _forget_promises(patch: pytest.MonkeyPatch, is_forgotten: Callable[[Life, int], bool]) -> None:
@@ -73,26 +74,28 @@ def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:
 
 
 def uncommitted_tail_applied_at_restart(patch: pytest.MonkeyPatch) -> None:
-    kept = Life.recovered_hard
+    kept = Stock.recovered_hard
 
-    def recovered_hard(life: Life, applied_index: int) -> HardState:
-        return attrs.evolve(kept(life, applied_index), commit_index=life.host.disk.last_index)
+    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+        return attrs.evolve(
+            kept(stock, applied_index), commit_index=stock._life.host.disk.last_index
+        )
 
-    patch.setattr(Life, "recovered_hard", recovered_hard)
+    patch.setattr(Stock, "recovered_hard", recovered_hard)
 
 
 def damaged_entries_taken_for_missing(patch: pytest.MonkeyPatch) -> None:
     """A log that ends where the first entry cannot be read takes that for its end."""
     patch.setattr(Journal, "owed", property(lambda _journal: None))
-    kept = Life.recovered_hard
+    kept = Stock.recovered_hard
 
-    def recovered_hard(life: Life, applied_index: int) -> HardState:
-        disk = life.host.disk
+    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+        disk = stock._life.host.disk
         commit_index = min(disk.hard.commit_index, disk.last_index)
         disk.hard = attrs.evolve(disk.hard, commit_index=commit_index)
-        return kept(life, applied_index)
+        return kept(stock, applied_index)
 
-    patch.setattr(Life, "recovered_hard", recovered_hard)
+    patch.setattr(Stock, "recovered_hard", recovered_hard)
 
 
 def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:

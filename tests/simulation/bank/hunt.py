@@ -13,8 +13,10 @@ from coord.consensus.invariants import BrokenInvariant
 from coord.operations.slices import BUDGET
 from coord.quorums import parse
 from coord.replica.origin import OvertakenError
-from tests.simulation.bank import changes, disks, quorums, replicas
+from tests.simulation import programs
+from tests.simulation.bank import changes, client, disks, quorums, replicas, storage
 from tests.simulation.invariants import Violation
+from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.plan import SMALL, Plan, draw_plan
 from tests.simulation.run import Run
 
@@ -28,7 +30,12 @@ def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
     return tuple(f for f in public if f is not changes.elections_by_the_new_quorums)
 
 
-BANK = tuple(bug for module in (quorums, changes, disks, replicas) for bug in _bugs_of(module))
+OF_LIBRARY_RUNS = _bugs_of(storage) + _bugs_of(client)
+BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas)), ()) + OF_LIBRARY_RUNS
+
+
+def _runs(program: type) -> Callable[[Plan], bool]:
+    return lambda plan: PROGRAMS[plan.seed % len(PROGRAMS)] is program
 
 
 def _one_who_is_cut_off_elects_itself(plan: Plan) -> bool:
@@ -66,6 +73,11 @@ def _a_successor_is_elected_at_once(plan: Plan) -> bool:
     return is_plain and plan.election_ms == 200 and not plan.has_local_sessions
 
 
+def _loses_power_after_a_snapshot(plan: Plan) -> bool:
+    is_trimmed = not plan.log_kept and plan.limits is SMALL and plan.flush_every < 30
+    return is_trimmed and plan.voters > 2 and plan.faults.cut_in_flush > 0.01
+
+
 NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     quorums.reads_confirmed_by_a_majority: _one_who_is_cut_off_elects_itself,
     quorums.epochs_that_nobody_owns: _election_quorums_may_miss_each_other,
@@ -80,6 +92,14 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     replicas.a_snapshot_installed_under_live_watches: _followers_need_snapshots,
     replicas.a_leader_takes_its_own_pause_for_silence: lambda plan: bool(plan.faults.pause),
     replicas.a_hello_counts_that_was_overtaken: lambda plan: bool(plan.faults.second_link),
+    storage.a_received_tree_is_named_before_its_flush: _loses_power_after_a_snapshot,
+    client.a_lease_counts_from_the_reply: _runs(programs.Leasing),
+    client.a_session_is_proved_from_the_reply: _runs(programs.Locking),
+    client.a_lost_hold_cancels_nothing: _runs(programs.Locking),
+    client.a_guard_guards_nothing: _runs(programs.Locking),
+    client.a_fence_forgets_its_token: _runs(programs.Fencing),
+    client.a_cache_misses_a_gap: _runs(programs.Caching),
+    client.a_write_whose_reply_is_lost_is_repeated: _runs(programs.Adding),
 }
 """What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
 
@@ -109,11 +129,11 @@ def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)
         for seed in seeds:
-            plan = _plan_of(seed)
+            plan = LibraryRun.draw_plan(seed) if bug in OF_LIBRARY_RUNS else _plan_of(seed)
             if bug in NEEDS and not NEEDS[bug](plan):
                 continue
             try:
-                Run(plan).to_the_end()
+                (LibraryRun if plan.has_files else Run)(plan).to_the_end()
             except FOUND as error:
                 return Catch(seed, f"{type(error).__name__}: {error}", time.process_time() - begun)
             if time.process_time() - begun > seconds_max:

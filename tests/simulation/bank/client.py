@@ -1,0 +1,57 @@
+"""Bugs of the client library and its recipes."""
+
+import math
+from itertools import count
+
+import pytest
+import trio
+
+from coord import client
+from coord.client.mirror import Mirror
+from coord.client.recipes import once
+from coord.client.recipes.lease import LeaseTerm
+from coord.client.session import Proofs
+
+
+def a_lease_counts_from_the_reply(patch: pytest.MonkeyPatch) -> None:
+    slot = LeaseTerm.sent_at
+    now = property(slot.__get__, lambda term, _sent_at: slot.__set__(term, trio.current_time()))
+    patch.setattr(LeaseTerm, "sent_at", now)
+
+
+def a_session_is_proved_from_the_reply(patch: pytest.MonkeyPatch) -> None:
+    kept = Proofs.add
+    patch.setattr(Proofs, "add", lambda it, _at, **how: kept(it, trio.current_time(), **how))
+
+
+def a_lost_hold_cancels_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Proofs, "deadline", lambda _proofs, _prove: math.inf)
+
+
+def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(client.Held, "guard", lambda _held: client.Guard("/"))
+
+
+def a_fence_forgets_its_token(patch: pytest.MonkeyPatch) -> None:
+    kept = client.StoredFence.admit
+    patch.setattr(client.StoredFence, "admit", lambda fence, _token, *more: kept(fence, 0, *more))
+
+
+def a_cache_misses_a_gap(patch: pytest.MonkeyPatch) -> None:
+    """After a new connection it follows the events again, but does not read what it has missed."""
+    kept = Mirror.begin
+
+    def begin(mirror: Mirror) -> None:
+        if mirror.published:
+            mirror._is_watching = mirror.is_visited = True
+        else:
+            kept(mirror)
+
+    patch.setattr(Mirror, "begin", begin)
+
+
+def a_write_whose_reply_is_lost_is_repeated(patch: pytest.MonkeyPatch) -> None:
+    """Each attempt makes a mark of its own, so nothing shows that one before has succeeded."""
+    marks = count()
+    mark = property(lambda operation: f"{operation.folder}/op-{next(marks)}")
+    patch.setattr(once.Operation, "mark", mark)
