@@ -1,11 +1,11 @@
-"""A subtree at hand: reads without a request, each of them of the latest state that is known.
+"""A local copy of a subtree, which answers reads without a request.
 
     async with zk.cache("/services/web") as cache:
         hosts = [cache[f"/{name}"].data for name in cache.children()]
 
-Every state is that of one moment of the servers: all of the subtree up to `zxid`, and nothing after
-it. A state is never a mixture, not even while all is read again after a lost connection; then it
-stays what it was, and `stale_since` tells how old it is.
+Each state shows the subtree at one moment: all changes up to `zxid`, and none after it. A state is
+never a mixture. While the cache reads everything again after a lost connection, it keeps the old
+state, and `stale_since` tells its age.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -23,7 +23,7 @@ from coord.wire.errors import ZooKeeperError
 
 
 class Cache(Mapping[str, Znode]):
-    """The latest state of a subtree: a mapping of paths below its root, "/" being the root itself.
+    """The latest state of a subtree: a mapping from paths below its root, which is "/".
 
         async with zk.cache("/services/web") as cache:
             await cache.sync()
@@ -31,10 +31,10 @@ class Cache(Mapping[str, Znode]):
                 print(name, cache[f"/{name}"].data)
             print(cache.zxid, cache.stale_since)
 
-    It is empty while the root is missing. What this client may not read is not in it, nor is
-    "/zookeeper" in a cache of all. A znode may have children whose names take 64 MiB together;
-    with more, coord answers MarshallingError, which ends the cache. After its block it stays as it
-    is, and whoever waits for another state gets ClientClosed.
+    It is empty while the root is missing. It omits znodes that this client may not read, and
+    "/zookeeper". The names of one znode's children may take up to 64 MiB; beyond that coord answers
+    MarshallingError, which ends the cache. After its block the cache keeps its last state, and
+    waiting for another state raises ClientClosed.
     """
 
     def __init__(self, calls: Calls, path: str) -> None:
@@ -43,7 +43,7 @@ class Cache(Mapping[str, Znode]):
         self._news = trio.Event()
         self._has_ended = False
         self.failure: Exception | None = None
-        """Why it is not kept up to date any longer; then the block is cancelled and raises it."""
+        """Why updates have stopped. The block is then cancelled, and raises this error."""
 
     def __getitem__(self, path: str) -> Znode:
         """Return a znode; raise KeyError when there is none."""
@@ -57,7 +57,7 @@ class Cache(Mapping[str, Znode]):
         return len(self._feed.mirror.nodes.znodes)
 
     def children(self, path: str = "/") -> list[str]:
-        """Return the names of a znode's children, sorted; of one that is missing, none.
+        """Return the names of a znode's children, sorted; [] if the znode is missing.
 
         path: below the root of the cache, which is "/".
         """
@@ -65,90 +65,90 @@ class Cache(Mapping[str, Znode]):
 
     @property
     def zxid(self) -> int:
-        """The zxid up to which all changes are in the state; grows also with changes elsewhere."""
+        """The state has all changes up to this zxid. Changes outside the subtree raise it too."""
         return self._feed.zxid
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None when none are known of.
+        """Since when changes may be missing, by trio.current_time(); None while it is up to date.
 
-        Then the state is that of the server, as far as this client was told. A server may lag
+        Up to date means that it has every change that the server has reported. The server may lag
         behind its leader: see `sync`.
         """
         return self._feed.stale_since
 
     def snapshot(self) -> Tree:
-        """Return the state of now, which never changes: for several reads of one state.
+        """Return the current state as an immutable tree, for several consistent reads.
 
             with cache.snapshot() as tree:
                 assert set(tree.children("/primary")) <= set(tree.children("/members"))
 
-        It costs nothing by itself. While it is kept, the next change costs a copy of the whole.
+        Taking it costs nothing. While it is kept, the next change copies the whole cache.
         """
         return self._feed.tree()
 
     def states(self) -> "CacheStates":
-        """Iterate over the states: the present one at once, then the latest after changes.
+        """Iterate over the states: the current one at once, then the latest after each change.
 
             async for tree in cache.states():
                 print(tree.children("/members"))
 
-        Those that nobody looked at in time melt into the next one.
+        A slow consumer skips states.
         """
         return CacheStates(self)
 
     async def wait_until(self, predicate: Callable[[Tree], object]) -> Tree:
-        """Wait until a state pleases a predicate; return that state.
+        """Wait until a state satisfies a predicate; return that state.
 
             tree = await cache.wait_until(lambda tree: len(tree.children("/members")) >= 3)
 
-        It is called with the present state, then with the latest after changes: one that came and
-        went in between may never be seen. What it raises is raised here.
+        The predicate gets the current state, then the latest after each change, so it can miss a
+        brief state. Its errors are raised here.
         """
         while True:
             seen, tree = self.published, self.snapshot()
-            pleases = predicate(tree)
-            if isawaitable(pleases):  # it is asked in another thread, or another loop
-                pleases = await pleases
-            if pleases:
+            verdict = predicate(tree)
+            if isawaitable(verdict):  # it runs in another thread, or another loop
+                verdict = await verdict
+            if verdict:
                 await trio.lowlevel.checkpoint()
                 return tree
-            del tree  # so that it is not kept while nobody looks at it
+            del tree  # a tree that is kept makes the next change copy the cache
             await self.wait_beyond(seen)
 
     async def sync(self) -> None:
-        """Wait until the state has all that was written before this call, by anybody."""
+        """Wait until the state has every write that any client completed before this call."""
         await self._calls.sync()
         target = self._calls.loop.zxid
-        # What it had before its watch stood may be another ensemble's, with zxids of its own.
+        # Until the watch is set again, the state may come from another ensemble with other zxids.
         while not self._feed.mirror.is_visited or self.zxid < target:
-            await self._another()
+            await self._next_update()
 
     @property
     def published(self) -> int:
-        """How many states there have been that differ from the one before."""
+        """The number of the current state: it counts the states that differ from the one before."""
         return self._feed.mirror.published
 
     async def wait_beyond(self, seen: int) -> None:
-        """Wait for a state beyond the one with that number, as counted by `published`.
+        """Wait for a state later than a given one.
 
             async with zk.cache("/services/web") as cache:
                 seen = cache.published
                 await cache.wait_beyond(seen)
 
-        seen: what `published` was.
+        seen: an earlier value of `published`.
         """
         while self.published <= seen:
-            await self._another()
+            await self._next_update()
 
-    async def _another(self) -> None:
+    async def _next_update(self) -> None:
         if self._has_ended:
             raise ClientClosed("the block of this cache has ended")
         with self._calls.waiting_for("news of", self._feed.path):
             await self._news.wait()
 
     def end(self) -> None:
-        """Let nobody wait for another state. For the client's own use."""
+        """Fail all waits for another state. For the client's own use."""
         self._has_ended = True
         self._news.set()
 
@@ -188,8 +188,8 @@ class CacheStates(Iteration[Tree]):
 
 @scope
 async def open_cache(calls: Calls, path: str, nursery: trio.Nursery) -> AsyncIterator[Cache]:
-    """Keep a cache while a block runs, which begins when all has been read."""
-    calls.loop.check_use()  # not as the nursery says it
+    """Keep a cache while a block runs. The block begins once the subtree has been read."""
+    calls.loop.check_use()  # a clearer error than the nursery's
     cache = Cache(calls, path)
     body = trio.CancelScope()
     following = trio.CancelScope()

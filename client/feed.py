@@ -1,9 +1,8 @@
-"""Keeps a mirror of a subtree fed: sets the watch, and sends the reads that the mirror asks for.
+"""Feeds a mirror: sets the watch, and sends the reads that the mirror asks for.
 
-Replies and events reach the mirror from the reader of the connection, in the order of the wire.
-Sending is work for whoever waits for the next state, so a consumer that does not ask for states
-costs no reads, and what it has missed are a few marks: a mirror needs each znode once, however
-often it changed.
+The connection's reader passes replies and events to the mirror in wire order. The task that waits
+for the next state sends the reads, so an idle consumer costs no reads. Its backlog stays small,
+because the mirror needs each znode once, however often it has changed.
 """
 
 from functools import partial
@@ -38,28 +37,26 @@ from coord.wire.requests import (
 )
 
 READS_MIN = 24
-"""Reads under way at first: so many of the largest replies fit into what a replica keeps for us."""
+"""The initial limit of reads in flight. That many of the largest replies fit a replica's buffer."""
 
 READS_MAX = 400
-"""Reads under way at the most: those of other tasks shall find room beside them."""
+"""The highest limit of reads in flight. It leaves room for other tasks' requests."""
 
 REPLIES_BYTES = 8 * 1024 * 1024
-"""Bytes of replies under way, going by the largest that has come."""
+"""The limit of reply bytes in flight, estimated from the largest reply so far."""
 
 RESERVED = "/zookeeper"
-"""What the servers write there makes no events, so no copy of it could be right."""
+"""The servers write there without events, so a copy of it could not be kept right."""
 
 
 @frozen
 class Question:
-    """How something is asked for."""
+    """The request for one `Need`."""
 
     opcode: OpCode
-    """The op code."""
     request: type[ExistsRequest | GetDataRequest | GetChildren2Request]
-    """What is sent."""
     kind: WatcherType
-    """Which watch it can set."""
+    """The kind of watch that it can set."""
 
 
 QUESTIONS = {
@@ -71,10 +68,10 @@ _LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
 class Feed(EventListener):
-    """A mirror and the watch it rests on."""
+    """A mirror and its watch."""
 
     takes_pieces = True
-    """Whether the watches that reads set will do where there is no other."""
+    """Whether one-time watches will do if the server has no persistent ones."""
 
     def __init__(
         self, calls: Calls, path: str, *, recursive: bool = True, has_data: bool = True
@@ -84,7 +81,7 @@ class Feed(EventListener):
         hidden = RESERVED if path == "/" else None
         self.mirror = Mirror(is_deep=recursive, has_data=has_data, hidden=hidden)
         self.stale_since: float | None = trio.current_time()
-        """Since when changes may be missing, by Trio's clock; None when there are none."""
+        """Since when changes may be missing, by Trio's clock; None while it is up to date."""
         self._calls = calls
         self._failure: Exception | None = None
         self._wake = trio.Event()
@@ -104,16 +101,16 @@ class Feed(EventListener):
         return self.mirror.tree()
 
     async def advance(self, seen: int) -> None:
-        """Return once a state is published that is not the one with this number."""
+        """Return once a state other than number `seen` is published."""
         while self.mirror.published == seen:
             await self.work()
 
     async def work(self) -> None:
-        """Do what is to be done next, or wait until there is something."""
+        """Set the watch, send reads, or wait until there is something to do."""
         if self._failure is not None:
             failure, self._failure = self._failure, None
             if self.standing:
-                self.mirror.begin()  # whoever asks again may get another answer
+                self.mirror.begin()  # a retry may succeed
             raise failure
         if not self.standing:
             await self._stand()
@@ -127,10 +124,10 @@ class Feed(EventListener):
         """Give up the watch."""
         self._calls.watches.leave(self)
 
-    # What the registry tells.
+    # Calls from the watch registry.
 
     def stand(self, reply: Reply) -> None:
-        """Begin to follow."""
+        """Take the server's reply to the request for the watch."""
         if reply.error == Unimplemented.code and self.takes_pieces:
             self._calls.watches.is_piecemeal = True
             self._stand_alone()
@@ -139,19 +136,19 @@ class Feed(EventListener):
             self.mirror.begin()
 
     def _stand_alone(self) -> None:
-        """Begin to follow by the watches that reads set."""
+        """Follow the subtree by one-time watches, which the reads set."""
         self.piecemeal = self.mirror.is_piecemeal = self.standing = True
         self.mirror.begin()
 
     def push(self, change: Change) -> None:
-        """Tell the mirror."""
+        """Pass an event to the mirror."""
         if self.stale_since is None:
             self.stale_since = trio.current_time()
         self.mirror.change(change.kind, change.path[len(self._prefix) :] or "/")
         self._wake.set()
 
     def drop(self, since: float) -> None:
-        """Leave the published state as it is, until the watch stands again."""
+        """Keep the published state unchanged until the watch is set again."""
         if self.stale_since is None:
             self.stale_since = since
         self._reads_max = READS_MIN
@@ -175,7 +172,7 @@ class Feed(EventListener):
         except Unimplemented:
             if not self.takes_pieces:
                 raise
-            self._calls.watches.is_piecemeal = True  # also where `stand` was told of no reply
+            self._calls.watches.is_piecemeal = True  # even if `stand` was not called
 
     async def _send(self) -> None:
         """Send all the reads that there is room for."""

@@ -1,28 +1,25 @@
-"""What to read, and when it is known, so that a copy of a subtree is always that of one moment.
+"""Decides what to read so that a copy of a subtree always shows one moment. It does no I/O.
 
-A server tells of changes, but not of what they made of a znode, so every changed znode is read.
-Meanwhile the next one changes. That a copy still shows single moments rests on the order of the
-wire: a server sends the event of a change before any reply that shows it, or a later one. Hence
+An event names a changed znode but not its new content, so the client must read the znode. Meanwhile
+others change. The copy still shows single moments because of the order on the wire: a server sends
+the event of a change before any reply that shows this change or a later one. Hence:
 
-1. what a reply says of a znode holds from that reply on, until an event names the znode;
-2. an event that comes while a read is under way is covered by the reply to that read;
-3. at a reply after which nothing needs to be read, what is known is the state of that moment. Not
-   so at an event: it may be one of several that a transaction caused.
+1. What a reply says of a znode stays true until an event names the znode.
+2. The reply to a read covers every event that arrived while the read was in flight.
+3. After a reply that leaves nothing to read, the copy shows that moment. This is not so after an
+   event, which may be one of several from a transaction.
 
-Reads go in rounds: what needs to be read when a round begins, all at once. Where changes come
-faster than rounds, 3 never happens. So the end of each round is kept as a *cut*: all is known of
-it but the znodes that still need to be read, which the next round reads. Then
+The mirror reads in passes: a pass reads everything that was needed when it began. If changes come
+faster than passes, case 3 never occurs. So the mirror keeps the end of each pass as a *cut*: a
+state that is known except for the znodes that the next pass reads.
 
-4. what a cut lacks is what the next round finds, unless an event has named the znode meanwhile:
-   then it will never be known. (Where each znode has a watch of its own, which is gone after one
-   event, nobody would be told; there the zxids in the Stat decide.)
-5. a znode that spoiled a cut is read in each round, needed or not, as long as it goes on changing,
-   so it is known at the ends of rounds. As there are only so many znodes, some cut gets complete.
+4. The next pass completes the cut, unless an event first names one of those znodes. That spoils the
+   cut. (With one-time watches no such event would come, so there the zxids in the Stat decide.)
+5. A znode that has spoiled a cut is *hot*. Every pass reads it for as long as it keeps changing, so
+   it is known at the end of each pass. The znodes are finite, so some cut gets complete.
 
-After a connection was lost, all znodes are visited again, from the root on down; data are not read
-again where they cannot have changed.
-
-Nothing here waits or sends.
+After a lost connection the mirror visits all znodes again, from the root down. It reads data again
+only if the Stat shows that they have changed.
 """
 
 import enum
@@ -35,14 +32,13 @@ from coord.frozen import define
 from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
-"""Changed znodes that wait to be read, beyond as many as there are: with more all are visited."""
+"""If this many more reads are waiting than there are znodes, the mirror visits everything anew."""
 
 
 class Need(enum.IntEnum):
-    """What of a znode needs to be read."""
+    """What must be read of a znode."""
 
     STAT = 1
-    """Its Stat."""
     DATA = 2
     """Its data and its Stat."""
     NAMES = 3
@@ -50,47 +46,43 @@ class Need(enum.IntEnum):
 
 
 class ZnodeRead(NamedTuple):
-    """Something that needs to be read."""
+    """One read that the mirror needs."""
 
     need: Need
-    """What of it."""
     path: str
-    """The znode."""
 
 
 @define
 class Cut:
-    """The end of a round, as far as it is known."""
+    """The state at the end of a pass, as far as it is known."""
 
     zxid: int
-    """Its moment."""
     news: dict[str, Znode | None]
-    """What differs from what was published; None for a znode that is missing."""
+    """The differences from the published state; None for a missing znode."""
     is_whole: bool
-    """Whether the news are all there is, no differences."""
+    """Whether `news` is the whole state, and not just the differences."""
     heard: int
-    """How many events there had been."""
+    """How many events had arrived."""
 
 
 class Mirror:
-    """A copy of a subtree. Ask it for reads, tell it of replies and events in wire order."""
+    """A copy of a subtree. The caller sends its reads, and reports replies and events in order."""
 
     def __init__(self, *, is_deep: bool, has_data: bool, hidden: str | None = None) -> None:
         self.published = 0
-        """How many states were published that differ from the one before; 0 before the first."""
+        """The number of published states that differ from the one before; 0 before the first."""
         self.zxid = 0
         """The moment of the published state."""
         self.heard = 0
-        """How many events it was told of."""
+        """How many events have arrived."""
         self.included = 0
-        """How many of these, from the first one on, the published state includes."""
+        """How many of these events the published state includes."""
         self.changed: set[str] | None = None
-        """Who wants to know which paths the published states differ in puts a set here."""
+        """A caller puts a set here to collect the paths in which the published states differ."""
         self.is_piecemeal = False
-        """Whether there is one watch for each znode and one for its children, set by each read,
-        instead of one for all."""
+        """Whether each read sets a one-time watch, because the server has no recursive ones."""
         self.era = 0
-        """Replies to what was asked for in an earlier era are of no use."""
+        """Counts the restarts. Replies to reads of an earlier era are ignored."""
         self._is_deep = is_deep
         self._has_data = has_data
         self._hidden = hidden
@@ -99,42 +91,42 @@ class Mirror:
         self.rest()
 
     def rest(self) -> None:
-        """Know nothing of changes from now on."""
+        """Forget all work in progress: changes are no longer reported."""
         self.era += 1
         self._is_watching = False
         self._is_visiting = False
         self.is_visited = False
-        """Whether a state was published since it knows of changes."""
-        self._needs: dict[ZnodeRead, None] = {}  # of the next round, in order
-        self._due: dict[ZnodeRead, None] = {}  # of this round, the next one last
-        self._flying: set[ZnodeRead] = set()  # asked for
+        """Whether a state was published since `begin`."""
+        self._needs: dict[ZnodeRead, None] = {}  # the next pass, in order
+        self._due: dict[ZnodeRead, None] = {}  # this pass; the next read is last
+        self._flying: set[ZnodeRead] = set()  # sent and not answered
         self._news: dict[str, Znode | None] = {}
         self._is_whole = False
         self._visited: set[str] = set()
         self._cut: Cut | None = None
         self._open: set[ZnodeRead] = set()  # what the cut lacks
         self._hot: set[ZnodeRead] = set()
-        self._named: set[ZnodeRead] = set()  # those of the hot ones that events named in this round
+        self._named: set[ZnodeRead] = set()  # the hot reads that events named in this pass
 
     def begin(self) -> None:
-        """Visit everything: from now on every change will be told."""
+        """Visit all znodes. From now on the caller reports every change."""
         self.rest()
         self._is_watching = self._is_visiting = self._is_whole = True
         self._visit("/")
 
     @property
     def is_current(self) -> bool:
-        """Whether nothing is known to have changed since what was published."""
+        """Whether the published state has every change that was reported."""
         return self._is_watching and not (self._needs or self._due or self._flying)
 
     @property
     def has_reads(self) -> bool:
-        """Whether there is something to ask for now."""
+        """Whether a read can be sent now."""
         return bool(self._due) or (bool(self._needs) and not self._flying)
 
     @property
     def flying(self) -> int:
-        """How many reads are under way."""
+        """How many reads are in flight."""
         return len(self._flying)
 
     def tree(self) -> Tree:
@@ -146,13 +138,13 @@ class Mirror:
 
     @property
     def nodes(self) -> Nodes:
-        """What the published state consists of; it changes."""
+        """The znodes of the published state. They change with each publication."""
         return self._nodes
 
     def next_read(self) -> ZnodeRead | None:
-        """Return what to ask for next, in this order on one connection; None: nothing, for now."""
+        """Return the next read, or None for now. Send the reads in order, on one connection."""
         if not self._due and not self._flying and self._needs:
-            # What is hot comes last, so that little happens until the round ends.
+            # Hot reads come last, so that little can change before the pass ends.
             hot = self._hot if self._cut is not None else ()
             self._due = {**dict.fromkeys(sorted(hot)), **self._needs}
             self._needs.clear()
@@ -172,7 +164,7 @@ class Mirror:
         data: bytes | None,
         names: Sequence[str] | None,
     ) -> None:
-        """Hear that a znode is there; what was not asked for is None."""
+        """Take a reply for an existing znode. Parts that the read did not ask for are None."""
         known = self._known(read.path)
         znode = self._znode(read.path, stat, data)
         if znode is None:
@@ -183,26 +175,26 @@ class Mirror:
             self._find_children(read.path, names)
         elif self.is_piecemeal:
             if known is None or known.stat.czxid != stat.czxid:
-                self._ask(Need.NAMES, read.path)  # the watch for children went with the other one
+                self._ask(Need.NAMES, read.path)  # a new znode has no child watch yet
         elif self._is_visiting and self._is_deep and stat.num_children:
             self._visit_with(Need.NAMES, read.path)
-        self._landed(read, zxid)
+        self._answered(read, zxid)
 
     def missing(self, read: ZnodeRead, zxid: int) -> None:
-        """Hear that there is no such znode, or none that may be read."""
+        """Take a reply for a znode that is missing, or that the client may not read."""
         self._put(read, None)
         if self.is_piecemeal and read.path == "/" and read.need != Need.STAT:
-            self._ask(Need.STAT, "/")  # other reads leave no watch where there is nothing
-        self._landed(read, zxid)
+            self._ask(Need.STAT, "/")  # only `exists` sets a watch on a missing znode
+        self._answered(read, zxid)
 
     def refused(self, read: ZnodeRead, zxid: int) -> None:
-        """Hear that the server was too busy to answer."""
+        """Take the reply of a server that was too busy to answer."""
         self._flying.discard(read)
         self._hear(read.path, read.need)
-        self._landed(read, zxid)
+        self._answered(read, zxid)
 
     def _znode(self, path: str, stat: Stat, data: bytes | None) -> Znode | None:
-        """Return what is known now; None when it has other data than those that are held."""
+        """Return the znode as it is now; None if its data have changed and must be read."""
         if not self._has_data:
             return Znode(b"", stat)
         if data is not None:
@@ -241,7 +233,7 @@ class Mirror:
                 if path not in self._visited:
                     self._visit(path)
             elif self._known(path) is None and not self._is_asked(path):
-                self._spoil()  # nothing was known of this one at the cut
+                self._spoil()  # the cut lacks this child
                 self._visit(path)
 
     def _visit(self, path: str) -> None:
@@ -258,7 +250,7 @@ class Mirror:
         elif is_held:
             self._visit_with(Need.NAMES, path)
         else:
-            self._visit_with(Need.DATA, path)  # which tells whether there are names to read
+            self._visit_with(Need.DATA, path)  # its Stat tells whether it has children
 
     def _visit_with(self, need: Need, path: str) -> None:
         if self._is_visiting:
@@ -266,18 +258,18 @@ class Mirror:
         else:
             self._ask(need, path)
 
-    def _landed(self, read: ZnodeRead, zxid: int) -> None:
+    def _answered(self, read: ZnodeRead, zxid: int) -> None:
         self._flying.discard(read)
         if self._flying or self._due:
             return
         if not self._needs:
-            self._spoil()  # of no use any more
+            self._spoil()  # the newer state replaces the cut
             self._publish(Cut(zxid, self._news, self._is_whole, self.heard))
             self._news, self._is_whole = {}, False
             self._hot.clear()
         else:
             if self._cut is not None:
-                assert not self._open, "4: a cut that was not spoiled lacks nothing after a round"
+                assert not self._open, "4: a cut that was not spoiled lacks nothing after a pass"
                 self._publish(self._cut)
             self._cut = Cut(zxid, self._news, self._is_whole, self.heard)
             self._open = set(self._needs)
@@ -290,7 +282,7 @@ class Mirror:
     # Events.
 
     def change(self, kind: EventType, path: str) -> None:
-        """Hear of a change."""
+        """Take the event of a change."""
         self.heard += 1
         if not self._is_watching or self._is_hidden(path):
             return
@@ -299,31 +291,31 @@ class Mirror:
         elif kind == EventType.NODE_CHILDREN_CHANGED:
             self._hear(path, Need.NAMES)
         elif kind == EventType.NODE_DELETED and path != "/":
-            self._hear_of_end(path)
+            self._hear_of_deletion(path)
         else:
             self._hear(path, Need.DATA)
             if kind == EventType.NODE_CREATED:
-                self._hear_of_beginning(path)
+                self._hear_of_creation(path)
         if len(self._needs) > NEEDS_MAX + len(self._nodes.znodes):
             self.begin()
 
-    def _hear_of_beginning(self, path: str) -> None:
+    def _hear_of_creation(self, path: str) -> None:
         if self.is_piecemeal:
             self._ask(Need.NAMES, path)
         elif path != "/":
             self._hear(parent_of(path), Need.STAT)
 
-    def _hear_of_end(self, path: str) -> None:
+    def _hear_of_deletion(self, path: str) -> None:
         self._hear(path)
         for need in Need:
             self._needs.pop(ZnodeRead(need, path), None)
         if self._known(path) is not None:
             self._news[path] = None
-        # There is more to it than the Stat of the parent: a round, at whose end it may be shown.
+        # Besides updating the parent's Stat, this starts a pass, whose end publishes the deletion.
         self._hear(parent_of(path), Need.NAMES if self.is_piecemeal else Need.STAT)
 
     def _hear(self, path: str, *needs: Need) -> None:
-        """Take note that a znode has changed, and of what needs to be read of it."""
+        """Note that a znode has changed, and what must be read of it."""
         if self._open or self._hot:
             reads = {ZnodeRead(need, path) for need in Need}
             lost = reads & self._open
@@ -335,7 +327,7 @@ class Mirror:
             self._ask(need, path)
 
     def _ask(self, need: Need, path: str) -> None:
-        """Have it read in the next round, if no reply is coming that will say as much."""
+        """Add a read to the next pass, unless this pass still has it."""
         if need == Need.DATA and not self._has_data:
             need = Need.STAT
         read = ZnodeRead(need, path)
@@ -343,7 +335,7 @@ class Mirror:
             self._needs[read] = None
 
     def _spoil(self) -> None:
-        """Give up the cut: its moment will never be known in full. What is known remains."""
+        """Give up the cut, which can never be completed. Keep what it knows as news."""
         if self._cut is not None:
             self._news = {**self._cut.news, **self._news}
             self._is_whole = self._cut.is_whole
@@ -360,10 +352,10 @@ class Mirror:
         hidden = self._hidden
         return hidden is not None and (path == hidden or path.startswith(hidden + "/"))
 
-    # What others see.
+    # Publishing.
 
     def _publish(self, cut: Cut) -> None:
-        """Make it the state that others see."""
+        """Make a cut the state that readers see."""
         news, old = cut.news, self._nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())

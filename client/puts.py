@@ -1,4 +1,4 @@
-"""Giving znodes their data whether they are there or not: to one, or to many."""
+"""Puts: writes that set a znode's data, and create the znode if it is missing."""
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -28,10 +28,10 @@ async def put(  # noqa: PLR0913
     lost: ReplyLost | None = None,
     ttl: float | None = None,
 ) -> Stat:
-    """Put one.
+    """Put one znode.
 
-    lost: why nobody knows what became of an earlier attempt.
-    ttl: in seconds; what one that is created has to live when it is not put again.
+    lost: the lost reply of an earlier attempt, if there was one.
+    ttl: the time to live in seconds, if the znode is created.
     """
     flag = create_flag(ephemeral=False, sequence=False, container=False, ttl=ttl is not None)
     ttl_ms = None if ttl is None else round(ttl * 1000)
@@ -56,18 +56,18 @@ async def put(  # noqa: PLR0913
 
 @define
 class Puts:
-    """Puts many, some hundreds at a time."""
+    """Puts many znodes, some hundreds at a time."""
 
     _calls: Calls
     _acls: tuple[Acl, ...]
     _is_new: dict[str, bool] = attrs.field(factory=dict, init=False)
-    """Of each parent, whether it had no children at first: then what is put there is not there."""
+    """For each parent, whether it had no children at first. Then a create is tried before a set."""
 
     async def put(self, znodes: Mapping[str, bytes]) -> dict[str, Exception]:
-        """Put some; return the errors of those that could not be."""
+        """Put some znodes; return the errors by path."""
         errors: dict[str, Exception] = {}
         left: Mapping[str, ReplyLost | None] = dict.fromkeys(znodes)
-        if self._calls is self._calls.plain:  # what a hold demands is no matter for a batch
+        if self._calls is self._calls.plain:  # a batch cannot carry the guard of a hold
             left = await self._put_at_once(znodes)
 
         async def put_alone(path: str) -> None:
@@ -81,9 +81,9 @@ class Puts:
         return errors
 
     async def _put_at_once(self, znodes: Mapping[str, bytes]) -> dict[str, ReplyLost | None]:
-        """Put most of them; return the others, with the loss of the reply, if any.
+        """Put the znodes in batches; return those that failed, each with its lost reply if any.
 
-        Each is created or set, as seems right; where it is not, the other way round.
+        The first batch guesses whether to create or to set. The second corrects wrong guesses.
         """
         await self._look_at({_parent(path) for path in znodes} - self._is_new.keys())
         writes = {
@@ -101,12 +101,12 @@ class Puts:
         return {path: _loss(each) for path, each in writes.items() if each.error != 0}
 
     async def _look_at(self, parents: Collection[str]) -> None:
-        """Learn which parents have children; make those that are missing."""
+        """Find out which parents have children, and create the missing parents."""
         looks = {path: Pending(OpCode.EXISTS, ExistsRequest(path, watch=False)) for path in parents}
         await self._calls.exchange_all([*looks.values()])
 
         async def ensure(path: str) -> None:
-            with suppress(ZooKeeperError):  # each znode will meet it
+            with suppress(ZooKeeperError):  # the put of each child reports it
                 await self._calls.ensure(path, self._acls)
 
         await for_each(ensure, [path for path, look in looks.items() if look.error])

@@ -1,14 +1,14 @@
-"""Several requests at once: writes that are carried out all or none, reads of one moment, a batch.
+"""Several requests at once: transactions of writes, snapshots of reads, and batches.
 
-A batch is many requests, each with an outcome of its own:
+In a batch, each request has its own outcome:
 
     async with zk.batch() as batch:
         names = [batch.get(f"/app/{name}") for name in ("host", "port")]
     host, port = (each.result().data for each in names)
 
-They are sent together, in their order, and the servers carry them out in that order; others' may
-come between them, and one that fails hinders none. For the client that is far cheaper than a task
-for each.
+The client sends the requests together, and the servers execute them in order. Other clients'
+requests may come between them, and one failure does not affect the rest. A batch costs the client
+far less than a task for each request.
 """
 
 from collections import Counter
@@ -61,12 +61,12 @@ class Paths(Protocol):
 
 
 class Standing(MultiOperation):
-    """A check that a hold is still the same, where its znode bears a name that others may get."""
+    """A guard's second check, for holds whose znode has a name that a later hold can reuse."""
 
 
 @frozen
 class Guard:
-    """Lets a transaction fail when a lock is not held any more: NoNode.
+    """Makes a transaction fail with NoNode once a hold has ended.
 
     guard = held.guard()
     async with zk.transaction() as both:
@@ -75,27 +75,27 @@ class Guard:
     """
 
     path: str
-    """The znode of the hold, as the servers call it."""
+    """The hold's znode, by the servers' path."""
     standing: Standing | None = None
-    """What else must be so; None where nobody else's znode is ever called so."""
+    """A second check; None if the znode's name is unique."""
     is_over: Callable[[], bool] = attrs.field(default=lambda: False, eq=False, repr=False)
-    """Whether the hold has ended for all that its own client knows."""
+    """Whether the holder's own client knows that the hold has ended."""
 
     def __reduce__(self) -> tuple[type[Self], tuple[object, ...]]:
         return type(self), (self.path, self.standing)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """The first release has pickled the path alone."""
+        """Load a pickle of the first release, which has only the path."""
         Guard.__init__(self, **state)
 
     @property
     def checks(self) -> tuple[MultiOperation, ...]:
-        """What stands in a transaction for it."""
+        """The operations that represent it in a transaction."""
         own = MultiOperation(OpCode.CHECK, CheckRequest(self.path, -1))
         return (own,) if self.standing is None else (own, self.standing)
 
     def demand(self, calls: Calls) -> tuple[MultiOperation, ...]:
-        """Return the checks; raise NoNode without asking anybody when the hold has ended."""
+        """Return the checks; raise NoNode at once if the hold is known to have ended."""
         if self.is_over():
             raise NoNode(calls.user_path(self.path))
         return self.checks
@@ -107,7 +107,7 @@ def demanded(guard: Guard | None, calls: Calls) -> tuple[MultiOperation, ...]:
 
 
 def _guard(given: object) -> Guard:
-    """Return a guard; raise ValueError for anything else, as the hold itself."""
+    """Return a guard; raise ValueError for anything else, such as the hold itself."""
     if not isinstance(given, Guard):
         raise ValueError(f"a guard must be what held.guard() returns, not {given!r:.40}")  # noqa: TRY004
     return given
@@ -115,19 +115,19 @@ def _guard(given: object) -> Guard:
 
 def failure(operation: MultiOperation, code: int, calls: Calls) -> ZooKeeperError:
     """Return the error of an operation that failed in a transaction."""
-    is_of_guard = isinstance(operation, Standing)  # whoever has come since: the hold has gone
+    is_of_guard = isinstance(operation, Standing)  # any failure means that the hold has ended
     return refusal(NoNode.code if is_of_guard else code, operation.request, calls.user_path)
 
 
 class Snapshot(Forgettable):
-    """Collects reads until `read`, which carries them out at one moment.
+    """Collects reads; `read` executes them all at one moment.
 
         snapshot = zk.snapshot()
         snapshot.get("/a")
         snapshot.get_children("/b")
         znode, names = await snapshot.read()
 
-    ZooKeeper since 3.6 and coord know of it; others answer Unimplemented.
+    It needs coord, or ZooKeeper 3.6 or later. Older servers answer Unimplemented.
     """
 
     forgotten = "nobody has called read() of this snapshot, so nothing was read"
@@ -157,7 +157,7 @@ class Snapshot(Forgettable):
         self._operations.append(MultiOperation(OpCode.GET_CHILDREN, request))
 
     async def read(self) -> list[Znode | list[str] | ZooKeeperError]:
-        """Carry them out; return a result for each, or the error that it met."""
+        """Execute the reads; return the result or the error of each."""
         self.is_used = True
         request = MultiRequest(tuple(self._operations))
         reply: MultiReply = await self._calls.read(OpCode.MULTI_READ, request)
@@ -175,15 +175,15 @@ class Snapshot(Forgettable):
 
 
 class Transaction(Forgettable):
-    """Collects writes until `commit`; `async with` commits at the end, unless an error came.
+    """Collects writes until `commit`. `async with` commits at the end, unless the body raises.
 
         async with zk.transaction() as both:
             both.create("/jobs/job-", b"...", sequence=True)
             both.set_data("/state", b"busy", version=3)
         path, stat = both.results
 
-    When a write fails, none is carried out, and its error is raised: NoNode, BadVersion and so on,
-    with a note that says which one it was. Raises OutcomeUnknown when the reply was lost.
+    When a write fails, none is applied. Its error is raised, such as NoNode or BadVersion, with a
+    note that names the write. Raises OutcomeUnknown when the reply was lost.
     """
 
     forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
@@ -211,14 +211,14 @@ class Transaction(Forgettable):
         container: bool = False,
         ttl: float | None = None,
     ) -> None:
-        """Create a znode, as the client's own `create`; the result is its path.
+        """Create a znode, like the client's `create`; the result is its path.
 
         value: its data.
-        acl: who may do what; None: everybody everything.
-        ephemeral: it goes with the session.
-        sequence: a number is appended to its name.
+        acl: its permissions; None: open to everybody.
+        ephemeral: the znode ends with the session.
+        sequence: the servers append a number to its name.
         container: the servers delete it when its last child has gone.
-        ttl: in seconds; the servers delete it when it has no children and was not set for so long.
+        ttl: the servers delete it when it has no children and was not set for this many seconds.
         """
         flag = create_flag(
             ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl is not None
@@ -236,7 +236,7 @@ class Transaction(Forgettable):
         """Delete a znode; the result is None.
 
         path: the znode.
-        version: the one that it must have; -1 for any.
+        version: the version that it must have; -1 for any.
         """
         request = DeleteRequest(self._full(path), version)
         self._operations.append(MultiOperation(OpCode.DELETE, request))
@@ -246,13 +246,13 @@ class Transaction(Forgettable):
 
         path: the znode.
         value: its data.
-        version: the one that it must have; -1 for any.
+        version: the version that it must have; -1 for any.
         """
         request = SetDataRequest(self._full(path), value, version)
         self._operations.append(MultiOperation(OpCode.SET_DATA, request))
 
     def check(self, path: str, version: int = -1) -> None:
-        """Demand that a znode has this version; the result is None.
+        """Require that a znode exists and has this version; the result is None.
 
             async with zk.transaction() as both:
                 both.check("/leader", version=3)
@@ -264,7 +264,7 @@ class Transaction(Forgettable):
         self._operations.append(MultiOperation(OpCode.CHECK, request))
 
     def add(self, guard: Guard) -> None:
-        """Demand that a lock is held, as `held.guard()` says; the result is None.
+        """Require that the hold of a guard has not ended; the result is None.
 
         async with zk.transaction() as both:
             both.add(held.guard())
@@ -274,14 +274,14 @@ class Transaction(Forgettable):
         self._operations.extend(guard.checks)
 
     async def commit(self) -> list[str | Stat | None]:
-        """Carry it out; return one result for each write: a path, a Stat, or None.
+        """Apply the writes; return one result for each: a path, a Stat, or None.
 
             transaction = zk.transaction()
             transaction.set_data("/state", b"busy")
             (stat,) = await transaction.commit()
 
-        Raises the error of a write that failed, as NoNode or BadVersion; then none was carried out.
-        With a guard whose hold has ended that is NoNode; the transaction of a hold raises LockLost.
+        If a write fails, none is applied and its error is raised, such as NoNode or BadVersion. A
+        guard whose hold has ended raises NoNode; `held.transaction()` raises LockLost instead.
         """
         self.is_used = True
         request = MultiRequest(tuple(self._operations))
@@ -335,7 +335,7 @@ class Transaction(Forgettable):
 Result = TypeVar("Result")
 
 READS = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN})
-"""What is repeated when its reply was lost."""
+"""These are retried when their reply was lost."""
 
 METHODS = {
     OpCode.GET_DATA: "get",
@@ -345,14 +345,14 @@ METHODS = {
     OpCode.SET_DATA: "set",
     OpCode.DELETE: "delete",
 }
-"""What asks for each."""
+"""The method of `Batch` that sends each."""
 
-AS_WISHED = {OpCode.CREATE: NodeExists.code, OpCode.DELETE: NoNode.code}
-"""What many expect who keep no answer: it is there already, or has gone."""
+HARMLESS = {OpCode.CREATE: NodeExists.code, OpCode.DELETE: NoNode.code}
+"""Failures that need no warning: the znode exists already, or is gone already."""
 
 
 class Answer(Pending, Generic[Result]):
-    """One request of a batch, and, once that was sent, its outcome.
+    """One request of a batch and, once the batch is sent, its outcome.
 
     async with zk.batch() as batch:
         answer = batch.get("/a")
@@ -372,7 +372,7 @@ class Answer(Pending, Generic[Result]):
         return f"{self.opcode.name.lower()} {self._own(self.path)}"
 
     def result(self) -> Result:
-        """Return the outcome; raise the error that it was, or OutcomeUnknown for a lost write."""
+        """Return the result, or raise the request's error: OutcomeUnknown for a lost write."""
         if not self.is_settled:
             raise RuntimeError("the batch has not been sent")
         try:
@@ -386,18 +386,18 @@ class Answer(Pending, Generic[Result]):
 
 
 class Batch(Forgettable):
-    """Collects requests until `send`; `async with` sends at the end, unless an error came.
+    """Collects requests until `send`. `async with` sends at the end, unless the body raises.
 
-    async with zk.batch() as batch:
-        made = [batch.create(f"/jobs/{name}", b"new") for name in "abc"]
-        batch.set("/state", b"full")
-        batch.delete("/jobs/old", version=3)
-        there, names = batch.exists("/a"), batch.get_children("/jobs")
-        data = batch.get("/a")
-    print([each.result() for each in made], there.result(), names.result())
+        async with zk.batch() as batch:
+            made = [batch.create(f"/jobs/{name}", b"new") for name in "abc"]
+            batch.set("/state", b"full")
+            batch.delete("/jobs/old", version=3)
+            there, names = batch.exists("/a"), batch.get_children("/jobs")
+            data = batch.get("/a")
+        print([each.result() for each in made], there.result(), names.result())
 
-    A failure is raised by `result()`. Where nobody has kept the answer, as here that of `set`,
-    nobody can ask, and many do not mind: then a warning in the log tells of it.
+    `result()` raises the error of a failed request. If the program has dropped the answer, as it
+    does here for `set`, the failure is logged as a warning.
     """
 
     forgotten = "nobody has entered this batch, or called send(), so nothing was sent"
@@ -445,9 +445,9 @@ class Batch(Forgettable):
         """Create a znode; the result is its path.
 
         value: its data.
-        acl: who may do what; None: everybody everything.
-        ephemeral: it goes with the session.
-        sequence: a number is appended to its name.
+        acl: its permissions; None: open to everybody.
+        ephemeral: the znode ends with the session.
+        sequence: the servers append a number to its name.
         """
         flag = create_flag(ephemeral=ephemeral, sequence=sequence, container=False, ttl=False)
         acls = acls_of(acl)
@@ -471,15 +471,15 @@ class Batch(Forgettable):
         return self._add(OpCode.DELETE, DeleteRequest(self._full(path), version), None)
 
     async def send(self) -> None:
-        """Send them all and wait for the outcomes; what is added from then on is another batch.
+        """Send the requests and wait for their outcomes. Later requests form a new batch.
 
             batch = zk.batch()
             there = batch.exists("/a")
             await batch.send()
             print(there.result() is not None)
 
-        Reads whose reply was lost are repeated. With when_away="fail", Away is the outcome of all
-        that could not be sent. Raises ValueError for an argument that cannot be.
+        A read whose reply was lost is retried. With when_away="fail", each request that could not
+        be sent fails with Away. Raises ValueError for an invalid argument.
         """
         self.is_used = True
         answers, self._answers = self._answers, []
@@ -487,10 +487,10 @@ class Batch(Forgettable):
         failed = [
             (ref(each), copy(each))
             for each in answers
-            if each.error not in (0, AS_WISHED.get(each.opcode, 0))
+            if each.error not in (0, HARMLESS.get(each.opcode, 0))
         ]
-        del answers  # what is gone now was kept by nobody else
-        _tell([error for answer, same in failed if answer() is None for error in _errors(same)])
+        del answers  # frees the answers that the program has not kept
+        _warn([error for answer, same in failed if answer() is None for error in _errors(same)])
 
     async def _exchange(self, answers: Sequence[Answer[Any]]) -> None:
         while answers:
@@ -528,15 +528,19 @@ def _errors(answer: Answer[Any]) -> Iterator[Exception]:
         yield error.with_traceback(None)
 
 
-def _tell(failures: Sequence[Exception]) -> None:
-    """Warn in the log of failures, if there are any; raises what no server has seen."""
+def _warn(failures: Sequence[Exception]) -> None:
+    """Log the failures as one warning; raise an error of encoding instead."""
     for failure in failures:
-        if isinstance(failure, jute.EncodeError):  # a fault of the program, not of what it met
+        if isinstance(failure, jute.EncodeError):  # a bug in the program
             raise failure
     if failures:
         kinds = Counter(type(each).__name__ for each in failures)
         told = ", ".join(f"{count} {kind}" for kind, count in kinds.items())
-        _log.warning("failures in a batch that nobody asks for: %s; first %s", told, failures[0])
+        _log.warning(
+            "requests of a batch failed and their results were never read: %s; first %s",
+            told,
+            failures[0],
+        )
 
 
 def _names(body: bytes) -> list[str]:

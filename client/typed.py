@@ -11,17 +11,16 @@
     await service.create(Service("host", 80))
     await service.update(lambda old: attrs.evolve(old, port=8080))
 
-Nothing is taken for what it is not: an unknown key is an error, for it may be a misspelling, and so
-are a key that comes twice, the text "5" for a number, and NaN, which is no JSON.
+Decoding is strict. An unknown key is an error, because it may be a misspelling. So are a duplicate
+key, the text "5" for a number, and NaN, which JSON does not have.
 
-Rules of a change:
-1. It replaces the data of one version, so what it rests on is what it replaces.
-2. It is made once, also when its reply was lost: a mark below the znode tells, as
-   `client.recipes.once` has it. An ephemeral znode can have none; there the outcome may be unknown.
-3. Changes by one client to one znode take turns.
+1. An update is conditional on the version that it read.
+2. An update is applied once, even if its reply is lost: a mark below the znode shows the outcome
+   (see `recipes.once`). An ephemeral znode can have no mark, so there the outcome may be unknown.
+3. One client's updates of one znode take turns.
 
-A znode that is deleted and made anew begins with version 0 again: a change that rests on version 0
-of the one may replace version 0 of the other.
+A znode that is deleted and created again starts at version 0. An update that read version 0 of the
+old znode can therefore overwrite the new one.
 """
 
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -65,7 +64,7 @@ if TYPE_CHECKING:
 
     import cattrs
     import cattrs.preconf.json
-else:  # they take a tenth of a program's start, and most programs have no typed znode
+else:  # importing them takes a tenth of a program's start, and most programs need none
     cattrs = LazyModule("cattrs", "preconf.json")
     dataclasses = LazyModule("dataclasses")
     json = LazyModule("json")
@@ -73,14 +72,14 @@ else:  # they take a tenth of a program's start, and most programs have no typed
 T = TypeVar("T")
 
 Structure = Callable[[Any, Any], Any]
-"""Makes an object of dicts and the like, for a type."""
+"""Builds an object of a type from dicts, lists and the like."""
 
 _JSON_NAMES = {dict: "an object", list: "a list", str: "a text", bool: "true or false"}
 _JSON_NAMES |= {int: "a whole number", float: "a number", type(None): "null"}
 
 
 class BadData(Telling, ValueError):  # noqa: N818  (named after what is there)
-    """The data are no such object.
+    """The data do not decode to an object of the class.
 
     try:
         JSON.decode(b'{"hots": "a"}', Service)
@@ -91,17 +90,17 @@ class BadData(Telling, ValueError):  # noqa: N818  (named after what is there)
     def __init__(self, problems: Sequence[str]) -> None:
         super().__init__("; ".join(problems))
         self.problems = tuple(problems)
-        """All that is wrong, each with the key it is about."""
+        """Every problem, each with its key."""
 
 
 def strict_converter() -> "cattrs.preconf.json.JsonConverter":
-    """Return a new converter like that of `JSON`, for hooks of one's own.
+    """Return a new converter like that of `JSON`, to which you can add hooks.
 
         converter = strict_converter()
         converter.register_structure_hook(Duration, lambda text, _: Duration.parse(text))
         zk.config("/app", App, codec=Codec(converter))
 
-    What it lacks a hook for is StructureHandlerNotFoundError when it is first met.
+    A type without a hook raises StructureHandlerNotFoundError when it is first decoded.
     """
     converter = cattrs.preconf.json.make_converter(forbid_extra_keys=True, detailed_validation=True)
 
@@ -133,9 +132,9 @@ def _made_of(
     accepted: tuple[type, ...],
     make: Callable[[Any], Structure] | None,
 ) -> None:
-    """Let nothing else become what a function tells of.
+    """Register a hook that builds the types that `concerns` selects only from `accepted` values.
 
-    make: returns what makes it of that; None: what the converter has for it.
+    make: returns the function that builds such a type; None: use the converter's own.
     """
     looked_up: list[Any] = []
 
@@ -201,9 +200,9 @@ def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
 def _at_their_fields(
     error: "cattrs.ClassValidationError", cls: Any
 ) -> "cattrs.ClassValidationError":
-    """Return the same with what validators say at the fields that they are about.
+    """Return the error with each validator's complaint attached to its field.
 
-    An object that is made stops at the first that refuses: here each is asked.
+    The constructor stops at the first validator that fails, so this runs them all.
     """
     found: list[Exception] = []
     for each in error.exceptions:
@@ -214,7 +213,7 @@ def _at_their_fields(
 
 
 def _refusals(made: Any) -> list[Exception]:
-    """Return what the validators of an object say, each with a note of its field."""
+    """Return the errors of an object's validators, each with a note that names its field."""
     found: list[Exception] = []
     for field in attrs.fields(type(made)):
         try:
@@ -245,51 +244,51 @@ def _constant(name: str) -> None:
 
 
 def from_json(data: bytes) -> Any:
-    """Return what JSON says; raise ValueError where it is none."""
+    """Parse JSON strictly; raise ValueError if it is invalid."""
     return json.loads(data, object_pairs_hook=_object, parse_constant=_constant)
 
 
 def to_json(raw: Any) -> bytes:
-    """Return JSON; raise ValueError for what has no JSON, as NaN."""
+    """Return JSON; raise ValueError for a value that JSON lacks, such as NaN."""
     text = json.dumps(raw, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
     return text.encode()
 
 
 @frozen
 class Codec:
-    """How bytes become objects and objects become bytes, by way of dicts, lists and the like.
+    """Converts between bytes and objects, by way of dicts, lists and the like.
 
         codec = Codec(dumps=lambda raw: json.dumps(raw, indent=2).encode())
         data = codec.encode(Service("a", 80), Service)
         assert codec.decode(data, Service) == Service("a", 80)
 
-    converter: makes objects of dicts and the like, and the other way round.
-    loads: makes dicts and the like of bytes; raises ValueError where it cannot.
-    dumps: the other way round.
-    name: what the format is called in problems.
+    converter: converts between objects and dicts or lists.
+    loads: parses bytes into dicts or lists; raises ValueError if it cannot.
+    dumps: serialises dicts or lists into bytes.
+    name: the format's name in error messages.
     """
 
     converter: "cattrs.Converter" = attrs.field(factory=strict_converter)
-    """Makes objects of dicts and the like, and the other way round."""
+    """Converts between objects and dicts or lists."""
     loads: Callable[[bytes], Any] = from_json
-    """Makes dicts and the like of bytes; raises ValueError where it cannot."""
+    """Parses bytes into dicts or lists; raises ValueError if it cannot."""
     dumps: Callable[[Any], bytes] = to_json
-    """The other way round."""
+    """Serialises dicts or lists into bytes."""
     name: str = "JSON"
-    """What the format is called in problems."""
+    """The format's name in error messages."""
 
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> object:
             if name == "converter" and self is JSON:
-                # Of threads that come together, each gets the converter that the first has made.
+                # If threads race here, all get the converter that the first one stored.
                 object.__setattr__(self, name, _OF_JSON.setdefault(name, strict_converter()))
             return object.__getattribute__(self, name)
 
     def decode(self, data: bytes, cls: type[T]) -> T:
-        """Return an object of a class; raise BadData with all that is wrong.
+        """Return an object of the class `cls`; raise BadData that lists every problem.
 
-        data: what the znode holds.
+        data: the znode's data.
         """
         try:
             raw = self.loads(data)
@@ -298,13 +297,13 @@ class Codec:
         try:
             return self.converter.structure(raw, cls)
         except cattrs.StructureHandlerNotFoundError:
-            raise  # it is the class for which there is no way, whatever the data
+            raise  # the class is at fault, not the data
         except Exception as error:
             problems = cattrs.transform_error(error, path="$", format_exception=_describe)
             raise BadData(problems) from error
 
     def encode(self, value: object, cls: Any) -> bytes:
-        """Return the bytes for an object of a class; raise ValueError or TypeError for others.
+        """Return the bytes of an object of `cls`; raise ValueError or TypeError for other objects.
 
         value: the object.
         """
@@ -326,12 +325,12 @@ def _describe(error: BaseException, _cls: type | None) -> str:
         return f"missing key {error.args[0]!r}"
     if isinstance(error, cattrs.ForbiddenExtraKeysError):
         return f"unknown keys: {', '.join(sorted(error.extra_fields))}"
-    says = error.args[0] if error.args else ""  # attrs' validators add what they have looked at
+    says = error.args[0] if error.args else ""  # attrs' validators add further arguments
     return says if isinstance(says, str) and says else str(error) or type(error).__name__
 
 
 JSON = Codec(cast(Any, None))
-"""What is used where nothing else is said.
+"""The default codec.
 
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 """
@@ -339,7 +338,7 @@ object.__delattr__(JSON, "converter")  # `Codec.__getattr__` makes it at its fir
 _OF_JSON: dict[str, object] = {}
 
 
-# Reading again after each change.
+# Watching a configuration.
 
 
 Settings = TypeVar("Settings")
@@ -347,7 +346,7 @@ Settings = TypeVar("Settings")
 
 @frozen
 class BadConfig(Generic[Settings]):
-    """The configuration is missing or wrong; what was in force before stays in `last_good`.
+    """The configuration is missing or invalid. `last_good` has the previous valid one.
 
     async for settings in zk.config("/app/settings", Settings):
         if isinstance(settings, BadConfig):
@@ -358,15 +357,15 @@ class BadConfig(Generic[Settings]):
     path: str
     """The znode."""
     problems: tuple[str, ...]
-    """All that is wrong, each with the key it is about."""
+    """Every problem, each with its key."""
     last_good: Settings | None
-    """The latest configuration that was right; None when none has been."""
+    """The latest valid configuration; None if there has been none."""
     stat: Stat | None
-    """The Stat of the znode with the wrong data; None when there is no znode."""
+    """The Stat of the znode with the invalid data; None when the znode is missing."""
 
 
 class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]):
-    """The states of a configuration, checked; the first at once, then the latest after changes."""
+    """Yields a decoded configuration: at once, and then the latest after each change."""
 
     def __init__(
         self, calls: Calls, full: str, path: str, cls: type[Settings], codec: Codec
@@ -407,9 +406,9 @@ class Found(Generic[T]):
     """
 
     value: T
-    """What it held."""
+    """The decoded data."""
     stat: Stat
-    """The rest; its version is what a change rests on."""
+    """Its Stat. An update with `since` is conditional on this version."""
 
 
 class Typed(Generic[T]):
@@ -439,7 +438,7 @@ class Typed(Generic[T]):
         self._lines = lines
 
     async def get(self) -> Found[T]:
-        """Return value and Stat. Raises NoNode, and BadData with all that is wrong."""
+        """Return the value and the Stat. Raises NoNode, or BadData that lists every problem."""
         znode = await self._calls.get(self._full)
         try:
             return Found(self._codec.decode(znode.data, self._cls), znode.stat)
@@ -456,13 +455,13 @@ class Typed(Generic[T]):
         makepath: bool = False,
         idempotent: bool = False,
     ) -> Stat:
-        """Create the znode; return its Stat. Raises NodeExists and all else as `zk.create` does.
+        """Create the znode; return its Stat. Raises NodeExists and the other errors of `zk.create`.
 
         value: the object.
-        acl: who may do what; None: everybody everything.
-        ephemeral: it goes with the session.
-        makepath: missing ancestors are created.
-        idempotent: True: it is enough that the znode is as you want it, whoever did it.
+        acl: its permissions; None: open to everybody.
+        ephemeral: the znode ends with the session.
+        makepath: create missing ancestors.
+        idempotent: True: it is enough that the znode ends up as you want it, whoever created it.
         """
         data = self._codec.encode(value, self._cls)
         _, stat = await self._operations.create(
@@ -489,19 +488,20 @@ class Typed(Generic[T]):
         *,
         guard: Guard | None = None,
     ) -> T:
-        """Replace the value by what a function makes of it, or one that was found by another.
+        """Replace the value by a function's result, or by a given object; return the new value.
 
             await service.update(lambda old: attrs.evolve(old, port=8080))
 
             found = await service.get()
             await service.update(attrs.evolve(found.value, port=8080), found)
 
-        Returns the new value. The function is called again whenever somebody else was faster, so it
-        must do nothing else. With `since`, that is BadVersion instead. `guard` is that of a lock:
-        NoNode when it is not held any more. Raises NoNode, BadData, and OutcomeUnknown when nothing
-        can tell whether it was done.
+        change: a function of the old object. It is called again after each conflict, so it must
+            have no side effects. With `since`, pass the new object instead.
+        since: what `get` returned. If the znode has changed since, BadVersion is raised.
+        guard: what `held.guard()` returns. If that hold has ended, NoNode is raised.
 
-        change: a function of the old object, or the new one.
+        Also raises NoNode for a missing znode, BadData, and OutcomeUnknown when the outcome cannot
+        be found out.
         """
         attempts = Attempts[T](self._calls, self._full, guard)
         turn = await self._lines.take(f"{self._full} for a change", alone=True, wait=True)
@@ -509,7 +509,7 @@ class Typed(Generic[T]):
             while True:
                 found = since or await self.get()
                 value = cast(T, change) if since else cast(Callable[[T], T], change)(found.value)
-                if isawaitable(value):  # it is made in another thread, or another loop
+                if isawaitable(value):  # it runs in another thread, or another loop
                     value = await value
                 try:
                     data = self._codec.encode(value, self._cls)
@@ -523,12 +523,12 @@ class Typed(Generic[T]):
             turn.leave()
 
     def watch(self) -> ConfigWatch[T]:
-        """Iterate over its states: the value, or BadConfig while it is wrong or missing.
+        """Iterate over its states: the value, or BadConfig while it is invalid or missing.
 
             async for state in service.watch():
                 if isinstance(state, Service): ...
 
-        As `zk.config`.
+        This is the same as `zk.config`.
         """
         return ConfigWatch(self._calls, self._full, self._path, self._cls, self._codec)
 
@@ -541,12 +541,12 @@ class Attempts(Generic[T]):
         self._full = full
         self._guards = demanded(guard, calls)
         self._operation = once.Operation(calls, full, "update")
-        self._values: list[T] = []  # what each would write: one more only when one was lost
+        self._values: list[T] = []  # the value of each attempt that may have been applied
 
     async def replace(self, stat: Stat, value: T, data: bytes) -> T:
-        """Replace what is there at the version of a Stat; return the value that was written.
+        """Write the data, conditional on the Stat's version; return the value that was written.
 
-        Raise BadVersion when another version is there, NotDone when certainly nothing was done.
+        Raise BadVersion after a conflict, and NotDone when the attempt was certainly lost.
         """
         write = multi.set_data(self._full, data, stat.version)
         self._values.append(value)

@@ -1,1 +1,1 @@
-"""Recipes: what is built from znodes, on the public ways to use them."""
+"""Recipes: locks, elections, barriers, queues and the like, built from znodes."""

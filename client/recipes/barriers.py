@@ -1,41 +1,36 @@
-"""Barriers: one that is closed until somebody opens it, and one that lets so many through together.
+"""Barriers, which stay closed until a client opens them; and double barriers.
 
-A barrier is closed while its znode is there, for everybody. It is persistent, so that it stays
-closed when whoever closed it has died. kazoo's Barrier and Curator's DistributedBarrier use the
-same znode.
+A barrier is closed while its znode exists. The znode is persistent, so the barrier stays closed if
+the client that closed it dies. kazoo's Barrier and Curator's DistributedBarrier use the same znode.
 
-Rules:
-1. `wait` returns only after a server has said that the znode is not there, and that server had all
-   that was written before the call: so who was told that the barrier is closed finds it closed.
-   Neither a lost connection nor a lost session lets anybody through.
-2. A block that closes the barrier opens its own only: one that was opened meanwhile, and closed by
-   another, stays closed.
+1. `wait` syncs first, and returns only when a server says that the znode is missing. A client that
+   was told of a closed barrier therefore finds it closed. A lost connection or session lets nobody
+   through.
+2. A `closed` block deletes only its own znode. If the barrier was opened meanwhile and closed by
+   another client, it stays closed.
 
-Limits: opening wakes all who wait at once. Who is on its way through when the barrier is closed
-again is through. A process that dies in its `closed` block leaves the barrier closed: nobody can
-know whether what it guards is done. Who opens a barrier and closes it anew in the very moment in
-which the block of another ends may find it open: servers compare versions, which are equal then.
+Limits: opening wakes all waiters at once. A waiter that is already passing when the barrier closes
+again still passes. A process that dies in its `closed` block leaves the barrier closed, because
+nobody can know whether its work is done. If a client reopens and closes the barrier just as
+another's block ends, that block may delete the new znode: the servers compare versions, and both
+are 0.
 
-At a double barrier so many begin together, and go on together when all of them have ended. Znodes
-below its own:
-    members/MARKER-NUMBER   one who wants to begin or has begun, ephemeral
-    round                   persistent; the names of those who have begun, one a line; empty
-                            between two rounds
+At a double barrier, `count` members begin together, and go on when all have ended. Its children:
+    members/MARKER-NUMBER   a member that waits or has begun; ephemeral
+    round                   the names of the members that have begun, one a line; persistent,
+                            and empty between two rounds
 
-Rules:
-1. A round begins with one multi, which checks that each of its members is there: so at one moment
-   all of them were. Its members are the first `count` in the order in which they came; who comes
-   later, or during a round, waits for the next.
-2. Only who finds its own name in the round begins. The round stands for as long as a member of it
-   is there, so nobody can miss its beginning, however long it was away.
-3. The round is emptied, in the version that was read, once none of its members is there any more:
-   by those who leave, or by those who wait for the next.
-4. Who joins looks whether there are enough by now; who waits is woken by the round only. So nobody
-   is woken by those who come.
+1. One multi begins a round and checks that each of its members exists, so all existed at one
+   moment. The members are the first `count` to arrive. Later ones wait for the next round.
+2. A member begins only when it finds its name in `round`. The round lasts while any of its members
+   exists, so a member cannot miss the beginning, however long it was disconnected.
+3. Once all members are gone, a leaving or waiting client empties `round`, conditional on the
+   version that it read.
+4. Each arriving member counts the members. Waiting members watch `round`, so arrivals wake nobody.
 
-Limits: all must ask for the same count, at most COUNT_MAX. A member that dies after it has joined
-is counted until its session expires. Who dies inside, or fails, does not keep the others from going
-on: what they need to know of each other's work they must tell each other.
+Limits: all members must pass the same count, at most COUNT_MAX. A member that dies after joining is
+counted until its session expires. A member that dies or fails inside does not hold the others up,
+and the barrier does not tell them of the failure.
 """
 
 import uuid
@@ -66,7 +61,7 @@ from coord.wire.requests import SetDataRequest
 
 @define(eq=False)
 class BarrierZnode(Leftover):
-    """The znode of one who closed the barrier; its data tells whose it is. No session owns it."""
+    """The persistent znode of a closed barrier. Its data is the marker of the client's block."""
 
     is_owned = False
 
@@ -87,16 +82,15 @@ class Barrier:
         async with zk.barrier("/migration").closed():
             await migrate()
 
-    and, wherever nobody shall go on meanwhile:
+    Clients that must not go on meanwhile call:
 
         await zk.barrier("/migration").wait()
 
-    Every method waits while there is no connection, and raises what the servers raise when they
-    refuse it, as NoAuth.
+    Every method waits while there is no connection, and raises the servers' errors, such as NoAuth.
     """
 
     path: str
-    """The barrier, as it was asked for."""
+    """The path that was asked for."""
     _full: str
     _calls: Calls
     _janitor: Janitor
@@ -114,8 +108,8 @@ class Barrier:
     async def open(self) -> bool:
         """Open it, whoever closed it; return False when it was open already.
 
-        When a reply was lost, it may have been somebody else who did it: True then. Raises NotEmpty
-        where the znode has children, as one that is no barrier.
+        After a lost reply it returns True, though another client may have opened it. Raises
+        NotEmpty if the znode has children, which a barrier does not have.
         """
         is_first = True
         while True:
@@ -129,7 +123,7 @@ class Barrier:
                 return True
 
     async def is_closed(self) -> bool:
-        """Return whether it is closed, as all the servers know it."""
+        """Return whether it is closed, after a sync with the leader."""
         await self._calls.sync()
         return await self._calls.exists(self._full) is not None
 
@@ -141,7 +135,7 @@ class Barrier:
         """
         waiter = self._calls.watches.wait_for(self._full, WatcherType.DATA)
         try:
-            # A server that lags behind must not let anybody through, nor one that is alone.
+            # A server that lags behind or is cut off must not let anybody through.
             await once_permitted(self._calls.sync)
             while True:
                 waiter.lower_flag()
@@ -159,8 +153,7 @@ class Barrier:
             async with zk.barrier("/migration").closed():
                 await migrate()
 
-        It is opened when the block ends, in whatever way, and without a connection as soon as there
-        is one again.
+        However the block ends, the barrier opens: at once, or as soon as there is a connection.
         """
         session = await self._calls.loop.attached()
         parent = self._full.rpartition("/")[0]
@@ -194,19 +187,19 @@ class Barrier:
 
 
 COUNT_MAX = 1000
-"""Members of a round: as many checks fit into one multi with room to spare."""
+"""The most members of a round. Their checks easily fit into one multi."""
 
 
 @define(eq=False)
 class Participant(Place):
-    """A place among those who want to begin."""
+    """A member's place at a double barrier."""
 
     number: int = attrs.field(default=0, init=False)
     """Its number in the round, from 0."""
     round: tuple[str, ...] = attrs.field(default=(), init=False)
     """The names of the members of the round."""
     version: int = attrs.field(default=0, init=False)
-    """The version of the znode of the round."""
+    """The version of the znode `round` when the round began."""
 
 
 @define(eq=False)
@@ -220,7 +213,7 @@ class Round(Held):
     """
 
     number: int = attrs.field(kw_only=True)
-    """The number of this member, from 0: no other of this round has it."""
+    """The number of this member, from 0; unique in the round."""
     count: int = attrs.field(kw_only=True)
     """How many members the round has."""
 
@@ -249,7 +242,7 @@ class DoubleBarrier(Acquirer):
         return f"{self.parent}/round"
 
     async def enter(self) -> Participant:
-        """Join, and wait until a round begins with us. Cancelled, it leaves nothing behind."""
+        """Join, and wait until a round begins with us. A cancellation leaves nothing behind."""
         await self._refuse_kazoos()
         while True:
             session = await self.calls.loop.attached()
@@ -313,7 +306,7 @@ class DoubleBarrier(Acquirer):
         try:
             await multi.commit(self.calls, *checks, begin, session=session)
         except ReplyLost:
-            return True  # the next look tells
+            return True  # the caller reads `round` again
         except MultiFailed as failed:
             failed.raise_unless(NoNode, BadVersion)  # a member has left, or another was faster
         return True

@@ -1,20 +1,19 @@
-"""Finding the instances of a service, and picking one that works.
+"""Finds the instances of a service, and picks one that works.
 
-Znodes: the children of the service's own, one an instance, made by `zk.member`; the data is that of
-`Instance.encode`. A cache of them is kept, so picking asks no server.
+Each instance is a child of the service's znode, created by `zk.member` with the data of
+`Instance.encode`. The client caches them, so picking sends no request.
 
-Rules:
-1. An instance that drains is not picked any more; who uses it already may go on.
-2. An instance that fails EJECT_AFTER times on end is ejected: not picked for some seconds, for
-   twice as long the next time, up to EJECT_FACTOR_MAX times as long. One success clears it, and a
-   new registration of the same name begins with a clean slate.
-3. When all that do not drain are ejected, the one is picked whose ejection ends first: a doubtful
+1. A draining instance is not picked; its current users may go on.
+2. An instance that fails EJECT_AFTER times in a row is ejected: it is not picked for some seconds.
+   Each further ejection lasts twice as long, up to EJECT_FACTOR_MAX times the first. A success
+   resets the count, and so does a new registration under the same name.
+3. If all eligible instances are ejected, the one whose ejection ends first is picked: a doubtful
    instance is better than none.
-4. What is no instance is left out, and named among the problems.
+4. A child that is not a valid instance is left out, and listed in `problems`.
 
-Limits: an instance that died is seen until its session has expired; until then only its failures
-tell. While there is no connection, the instances known last are picked: see `stale_since`. Failures
-are counted by this client alone.
+Limits: a dead instance is listed until its session expires; until then only its failures reveal it.
+Without a connection the last known instances are picked: see `stale_since`. Each client counts only
+its own failures.
 """
 
 import hashlib
@@ -40,8 +39,9 @@ else:
     json = LazyModule("json")
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
-"""How an instance is picked: in turn, by chance, the least busy one, or always the same for a key.
-All heed the weights.
+"""How an instance is picked: in turn, at random, the least busy, or always the same for a key.
+
+Every strategy respects the weights.
 
     async with zk.discover("/services/web", "sticky") as web:
         instance = web.pick(key="customer 7")
@@ -61,24 +61,24 @@ class Instance:
             await finish_what_is_under_way()
 
     address: where it is, as "host:port" or a URL.
-    weight: its share of the work, beside those of the others.
-    draining: whether it takes no new work, for it will end soon.
-    labels: whatever else it says, as its zone or its version.
-    name: that of its znode; it need not be given.
+    weight: its share of the work, relative to the other instances.
+    draining: whether it takes no new work, because it will end soon.
+    labels: any other facts, such as its zone or version.
+    name: the name of its znode; optional.
 
-    Raises ValueError for a weight that is not above 0, and the like.
+    Raises ValueError for an invalid field, such as a weight that is not above 0.
     """
 
     address: str = attrs.field(validator=attrs.validators.instance_of(str))
     """Where it is, as "host:port" or a URL."""
     weight: float = attrs.field(default=1.0)
-    """Its share of the work, beside those of the others."""
+    """Its share of the work, relative to the other instances."""
     draining: bool = attrs.field(default=False, validator=attrs.validators.instance_of(bool))
-    """Whether it takes no new work, for it will end soon."""
+    """Whether it takes no new work, because it will end soon."""
     labels: Mapping[str, str] = attrs.field(factory=dict)
-    """Whatever else it says, as its zone or its version."""
+    """Any other facts, such as its zone or version."""
     name: str = attrs.field(default="", kw_only=True)
-    """The name of its znode; "" where there is none yet."""
+    """The name of its znode; "" before it has one."""
 
     @weight.validator
     def _check_weight(self, _attribute: object, weight: float) -> None:
@@ -88,27 +88,27 @@ class Instance:
     @labels.validator
     def _check_labels(self, _attribute: object, labels: Mapping[str, str]) -> None:
         if not isinstance(labels, dict) or not all(type(v) is str for v in labels.values()):
-            raise ValueError("labels are texts by name")
+            raise ValueError(f"labels must be a dict of strings, not {labels!r:.40}")
 
     def drain(self) -> "Instance":
-        """Return the same instance, taking no new work."""
+        """Return a copy that is draining."""
         return attrs.evolve(self, draining=True)
 
     def encode(self) -> bytes:
-        """Return what its znode shall hold: a JSON object."""
+        """Return the data for its znode: a JSON object."""
         raw: dict[str, Any] = {"address": self.address, "weight": self.weight}
         raw |= {"draining": self.draining, "labels": dict(self.labels)}
         return json.dumps(raw).encode()
 
     @classmethod
     def decode(cls, name: str, data: bytes) -> "Instance":
-        """Return what a znode holds; raise ValueError that says what is wrong with it.
+        """Return the instance that a znode describes; raise ValueError that says what is wrong.
 
             data, _ = await zk.get("/services/web/a")
             print(Instance.decode("a", data).address)
 
-        name: that of the znode.
-        data: what it holds.
+        name: the znode's name.
+        data: the znode's data.
         """
         raw = json.loads(data)
         if not isinstance(raw, dict) or "address" not in raw:
@@ -123,20 +123,19 @@ class Instance:
 
 @define(eq=False)
 class Usage:
-    """An instance, and how its users fared with it."""
+    """An instance, and this client's experience with it."""
 
     instance: Instance
-    """What it says of itself."""
     czxid: int
-    """zxid of its registration: another one is another process, with a clean slate."""
+    """The zxid of its registration. A new one means a new process, whose counts start at 0."""
     turn: float
-    """How often it was picked, by its weight; whoever is behind is next."""
+    """How often it was picked, divided by its weight. The lowest is next."""
     in_use: int = 0
-    """How many use it just now."""
+    """How many blocks use it now."""
     failures: int = 0
-    """How often it failed since it last did not."""
+    """Its failures since the last success or ejection."""
     ejections: int = 0
-    """How often it was ejected since it last did not fail."""
+    """Its ejections since the last success."""
     ejected_until: float = -math.inf
     """Until when it is not picked, by Trio's clock."""
 
@@ -154,7 +153,7 @@ def _least_used(usages: Sequence[Usage], _key: str) -> Usage:
 
 
 def _sticky(usages: Sequence[Usage], key: str) -> Usage:
-    """Pick by rendezvous: when an instance goes, only its own keys move."""
+    """Pick by rendezvous hashing: when an instance goes, only its own keys move."""
 
     def score(usage: Usage) -> float:
         digest = hashlib.blake2b(f"{key}\0{usage.instance.name}".encode(), digest_size=8).digest()
@@ -170,17 +169,17 @@ STRATEGIES: dict[StrategyName, Callable[[Sequence[Usage], str], Usage]] = {
     "least_used": _least_used,
     "sticky": _sticky,
 }
-"""How each strategy picks, from at least one."""
+"""Each strategy picks from at least one instance."""
 
 
 EJECT_AFTER = 3
-"""Failures on end after which an instance is ejected."""
+"""An instance is ejected after this many failures in a row."""
 
 EJECT_SECONDS = 5.0
-"""For how long, the first time."""
+"""The duration of the first ejection."""
 
 EJECT_FACTOR_MAX = 64
-"""How much longer it may become."""
+"""The longest ejection, as a multiple of the first."""
 
 
 class NoInstance(Exception):  # noqa: N818  (it says what there is)
@@ -201,7 +200,7 @@ class Discovery:
             with web.using() as instance:
                 await ask(instance.address)
 
-    What `using` is left with by an exception counts as a failure of the instance.
+    An exception that leaves the block of `using` counts as a failure of the instance.
     """
 
     def __init__(
@@ -216,7 +215,7 @@ class Discovery:
         self.path = path
         """The service."""
         self.problems: dict[str, str] = {}
-        """What is wrong with the znodes that are no instances, by name."""
+        """What is wrong with each child that is not a valid instance, by name."""
         self._cache = cache
         if strategy not in STRATEGIES:
             raise ValueError(f"strategy must be one of {', '.join(STRATEGIES)}, not {strategy!r}")
@@ -228,7 +227,7 @@ class Discovery:
 
     @property
     def instances(self) -> list[Instance]:
-        """All instances, those that drain or are ejected too, sorted by name.
+        """All instances, including draining and ejected ones, sorted by name.
 
         async with zk.discover("/services/web") as web:
             for each in web.instances:
@@ -239,7 +238,7 @@ class Discovery:
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None when none are known.
+        """Since when changes may be missing, by trio.current_time(); None while it is up to date.
 
         async with zk.discover("/services/web") as web:
             if web.stale_since is not None:
@@ -250,11 +249,12 @@ class Discovery:
     def pick(
         self, key: str = "", *, where: Callable[[Instance], bool] = lambda _instance: True
     ) -> Instance:
-        """Return an instance to use now; raise NoInstance where there is none.
+        """Return an instance to use now; raise NoInstance if there is none.
 
             instance = web.pick(where=lambda each: each.labels.get("zone") == "a")
 
-        key: what the strategy "sticky" goes by. where: which instances will do.
+        key: the strategy "sticky" picks the same instance for the same key.
+        where: tells which instances are eligible.
         """
         return self._pick(key, where).instance
 
@@ -262,7 +262,7 @@ class Discovery:
     def using(
         self, key: str = "", *, where: Callable[[Instance], bool] = lambda _instance: True
     ) -> Iterator[Instance]:
-        """Use an instance while a block runs, and remember how it went. Arguments as `pick`.
+        """Pick an instance for a block, and count the block's success or failure.
 
         key: as for `pick`.
         where: as for `pick`.
@@ -280,7 +280,7 @@ class Discovery:
             usage.in_use -= 1
 
     async def wait(self, key: str = "") -> Instance:
-        """Wait until there is an instance, and pick one. Arguments as `pick`.
+        """Wait until there is an instance, and pick one.
 
         key: as for `pick`.
         """
@@ -297,7 +297,7 @@ class Discovery:
                 return instance
 
     def failed(self, instance: Instance) -> None:
-        """Count a failure, where `using` does not fit.
+        """Count a failure of an instance that was picked without `using`.
 
             async with zk.discover("/services/web") as web:
                 instance = await web.wait()
@@ -310,7 +310,7 @@ class Discovery:
             self._failed(self._usages[instance.name])
 
     def succeeded(self, instance: Instance) -> None:
-        """Count a success, where `using` does not fit.
+        """Count a success of an instance that was picked without `using`.
 
         instance: what `pick` or `wait` returned.
         """
@@ -318,7 +318,7 @@ class Discovery:
             self._succeeded(self._usages[instance.name])
 
     def is_ejected(self, instance: Instance) -> bool:
-        """Whether it is not picked for now, since it failed.
+        """Whether an instance is being skipped because of its failures.
 
         instance: what `pick` or `wait` returned.
         """
@@ -356,7 +356,7 @@ class Discovery:
         usage.ejected_until = trio.current_time()
 
     def _refresh(self) -> None:
-        """Take over what has changed since the last look."""
+        """Take over the changes in the cache."""
         if self._seen == self._cache.published:
             return
         self._seen = self._cache.published
@@ -383,6 +383,6 @@ async def discovery(
     nursery: trio.Nursery,
     make: Callable[[Cache], Discovery],
 ) -> AsyncIterator[Discovery]:
-    """Keep the instances at hand while the body runs."""
+    """Cache the instances while the body runs."""
     async with open_cache(calls, full, nursery) as cache:
         yield make(cache)

@@ -1,6 +1,6 @@
-"""Elections: who leads, as everybody can see it; and leading again and again.
+"""Elections: a leader's term, observing the leader, and standing again after each loss.
 
-Leading itself is a hold, as a lock is: `client.recipes.locks`.
+A term is a hold, like a lock: see `locks`.
 """
 
 import random
@@ -32,31 +32,31 @@ from coord.wire.requests import SetDataRequest
 
 @frozen
 class Backoff:
-    """How long to wait before each further attempt.
+    """How long to wait before each retry.
 
-            await zk.run_leader("/svc", serve, restart=Backoff(first=0.5, longest=60))
+        await zk.run_leader("/svc", serve, restart=Backoff(first=0.5, longest=60))
 
     `Backoff(first=0.5, longest=60)` waits about 0.5 s, 1 s, 2 s, ... up to a minute.
 
-    first: the first pause at most, in seconds.
-    longest: the longest at most, in seconds.
-    factor: by how much each is longer than the one before.
-    times: after how many to give up; None: never.
+    first: the limit of the first pause, in seconds.
+    longest: the limit of every pause, in seconds.
+    factor: each limit is this many times the one before.
+    times: after how many pauses to give up; None: never.
 
-    Raises ValueError for what is not above 0, or a factor below 1.
+    Raises ValueError for a pause that is not above 0, or a factor below 1.
     """
 
     first: float = attrs.field(default=0.1, validator=gt(0))
-    """The first pause at most, in seconds."""
+    """The limit of the first pause, in seconds."""
     longest: float = attrs.field(default=30.0, validator=gt(0))
-    """The longest pause at most, in seconds."""
+    """The limit of every pause, in seconds."""
     factor: float = attrs.field(default=2.0, validator=ge(1))
-    """By how much each pause is longer than the one before."""
+    """Each limit is this many times the one before."""
     times: int | None = attrs.field(default=None, validator=attrs.validators.optional(ge(0)))
     """After how many pauses to give up; None: never."""
 
     def pauses(self) -> Iterator[float]:
-        """Yield the pauses in seconds, each between half of what it may be and all of it.
+        """Yield the pauses in seconds. Each is random, between half its limit and the limit.
 
         for pause in Backoff(times=3).pauses():
             await trio.sleep(pause)
@@ -72,7 +72,7 @@ class Backoff:
 Result = TypeVar("Result")
 
 RESIGNED_SECONDS = 1.0
-"""How long one that has resigned stays away, so that another one can lead."""
+"""How long a leader that has resigned waits before it stands again."""
 
 _log = LibraryLog("recipes.election")
 
@@ -94,7 +94,7 @@ class Term(Held):
 
     @property
     def value(self) -> bytes:
-        """What this leader says of itself: those who `observe` see it as `Leader.data`.
+        """The data that this leader publishes. `observe` yields it as `Leader.data`.
 
         async with zk.lead("/svc", b"host:80") as term:
             print(term.value)
@@ -102,16 +102,16 @@ class Term(Held):
         return self._value
 
     async def update(self, data: bytes) -> None:
-        """Say something else from now on; return when it is written.
+        """Publish other data; return when they are written.
 
             async with zk.lead("/svc", b"starting") as term:
                 await warm_up()
                 await term.update(b"host:80")
 
-        data: what those who `observe` see from now on.
+        data: what `observe` yields from now on.
 
-        Raises LockLost when the znode of the term has gone, SessionChanged when its session has
-        ended. When it is cancelled it may have been written: `value` says so once the server has
+        Raises LockLost when the term's znode is gone, and SessionChanged when its session has
+        ended. A cancelled call may still write: `value` shows the new data once the server has
         answered.
         """
         self._demand_block()
@@ -129,7 +129,7 @@ class Term(Held):
     ) -> None:
         request = SetDataRequest(path, data, -1)
         while True:
-            with suppress(ReplyLost):  # what is written twice is the same
+            with suppress(ReplyLost):  # writing twice does no harm
                 try:
                     await self._calls.loop.call(OpCode.SET_DATA, request, self.session, take)
                 except NoNode:
@@ -137,29 +137,29 @@ class Term(Held):
                 return
 
     def resign(self) -> None:
-        """Give it up: the body is cancelled, and the block ends without an error.
+        """Give up the leadership: the body is cancelled, and the block ends without an error.
 
             async with zk.lead("/svc") as term, trio.open_nursery() as nursery:
                 nursery.start_soon(serve)
                 await drain_requested.wait()
                 term.resign()
 
-        Whoever is next leads once all tasks of the body have ended.
+        The next contender leads once all tasks of the body have ended.
         """
         self._scope.cancel()
 
     async def resign_to(self, data: bytes) -> None:
-        """Resign, so that the first contender with these data leads next, as a drained host does.
+        """Resign, and let the first contender with these data lead next.
 
             async with zk.lead("/svc", b"host-7") as term, trio.open_nursery() as nursery:
                 nursery.start_soon(serve)
                 await drain_requested.wait()
                 await term.resign_to(b"host-8")
 
-        Those that stood before it stand at the end of the queue then. Should it leave before it
-        leads, another one does. Raises LookupError, and goes on leading, when nobody waits with
-        these data; LockLost when the term has ended; ValueError in layouts of other libraries,
-        whose clients would not stand again.
+        The contenders ahead of that one move to the end of the queue. If it leaves before it leads,
+        another contender leads. Raises LookupError, and keeps leading, when no contender has these
+        data. Raises LockLost when the term has ended. Raises ValueError in the layout of another
+        library, whose clients would not rejoin the queue.
         """
         self._demand_block()
         if self._source.layout is not ELECTIONS["coord"]:
@@ -180,7 +180,7 @@ class Term(Held):
         self.resign()
 
     async def _deletes_before(self, data: bytes) -> list[MultiOperation]:
-        """Return the deletes of all that wait ahead of the first contender with these data."""
+        """Return deletes for the contenders between us and the first one with these data."""
         deletes: list[MultiOperation] = []
         for each in await self._source.contenders(self.session):
             path = f"{self._source.parent}/{each.name}"
@@ -194,7 +194,7 @@ class Term(Held):
 
 @frozen
 class Leader:
-    """Who leads.
+    """The leader of an election.
 
     async for leader in zk.observe("/svc"):
         if leader is not None:
@@ -202,16 +202,16 @@ class Leader:
     """
 
     data: bytes
-    """What the leader says of itself."""
+    """The data that the leader publishes."""
     token: int
     """The fencing token of its term."""
 
 
 class Observation(Iteration[Leader | None]):
-    """Who leads, from now on; None while nobody does.
+    """Yields the leader after each change; None while there is none.
 
-    One znode is watched at a time: that of the leader, or the queue while it is empty. So those who
-    join or leave further back wake nobody.
+    It watches one znode at a time: the leader's, or the parent while the queue is empty. Contenders
+    that join or leave further back therefore wake nobody.
     """
 
     def __init__(self, queue: Queue) -> None:
@@ -230,7 +230,7 @@ class Observation(Iteration[Leader | None]):
             try:
                 leader = await self._look()
             except BaseException:
-                self._waiter.raise_flag()  # whoever goes on has yet to learn of the change
+                self._waiter.raise_flag()  # the next call must still see the change
                 raise
             if not self._has_last or leader != self._last:
                 self._has_last, self._last = True, leader
@@ -269,18 +269,18 @@ async def run_leader(
     work: Callable[[Term], Awaitable[Result]],
     restart: Backoff | None,
 ) -> Result:
-    """Lead and work, again after each loss, until the work is done; return what it returned.
+    """Lead and work until the work returns; return its result. Stand again after each loss.
 
-    A term that the work resigns is followed by another one, too. An error of the work is raised,
-    or, with `restart`, logged, and the work begins anew in another term, after a pause that grows
-    from error to error. When `restart` has no pause left, or the client is closed, it is raised.
+    Stand again also when the work resigns. Without `restart`, raise any error of the work. With
+    `restart`, log the error, pause, and run the work in a new term. Raise the error when no pause
+    is left or the client is closed.
     """
     pauses = None if restart is None else restart.pauses()
     while True:
         term: Term | None = None
         try:
             async with lead() as term:
-                result: Any = work(term)  # of one that is not async it is there already
+                result: Any = work(term)  # a function that is not async has run already
                 return cast("Result", await result if isawaitable(result) else result)
         except Exception as error:
             if isinstance(error, LockLost) and term is not None and error.token == term.token:
@@ -292,4 +292,4 @@ async def run_leader(
             _log.warning("leader failed, again in %.1f s: %r", pause, error)
             await trio.sleep(pause)
         else:
-            await trio.sleep(RESIGNED_SECONDS)  # it resigned: let others come first
+            await trio.sleep(RESIGNED_SECONDS)  # it resigned: let others go first

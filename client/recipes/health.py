@@ -1,4 +1,4 @@
-"""Asking again and again whether something works."""
+"""The periodic health check of a group's member."""
 
 from collections.abc import Callable
 from inspect import isawaitable, iscoroutinefunction
@@ -11,34 +11,33 @@ from coord.client.logs import LibraryLog
 from coord.frozen import define
 
 CHECK_SECONDS = 10.0
-"""How long between two checks."""
+"""The default time between two checks."""
 
 _log = LibraryLog("recipes.health")
 
 
 @define
 class HealthCheck:
-    """A question to the program itself."""
+    """Calls the program's check, and logs why it fails."""
 
     check: Callable[[], Any]
-    """Passes unless it returns False, raises an error, or takes longer than the time between two.
-    One that is not async runs in a thread."""
+    """Fails if it returns False, raises, or takes over `seconds`. Runs in a thread unless async."""
     seconds: float = attrs.field(validator=attrs.validators.gt(0))
-    """How long between two."""
+    """The time between two checks."""
     _threads: trio.CapacityLimiter = attrs.field(factory=lambda: trio.CapacityLimiter(1))
-    """One that hangs keeps no more than one thread."""
+    """A check that hangs occupies one thread at most."""
     _told: str = attrs.field(default="", init=False)
-    """Why it failed the last time; "" when it passed."""
+    """Why the last check failed; "" if it passed."""
 
     async def passes(self, what: str) -> bool:
-        """Ask once; `what` is for the log."""
+        """Run the check once. `what` names the member in the log."""
         reason = f"no answer within {self.seconds} s"
         with trio.move_on_after(self.seconds):
             try:
                 if await self._ask() is not False:
                     self._told = ""
                     return True
-                reason = "it says so"
+                reason = "it returned False"
             except Exception as error:  # noqa: BLE001  (whatever it is, it does not work)
                 reason = repr(error)
         if reason != self._told:
@@ -52,4 +51,4 @@ class HealthCheck:
         said = await trio.to_thread.run_sync(
             self.check, abandon_on_cancel=True, limiter=self._threads
         )
-        return await said if isawaitable(said) else said  # of a lambda around one that is async
+        return await said if isawaitable(said) else said  # a lambda may return a coroutine

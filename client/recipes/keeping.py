@@ -1,16 +1,15 @@
-"""Keeping a znode that outlives its client by so many seconds, and no more.
+"""Keeps a znode with a time to live, which outlives its client by that many seconds at most.
 
-An ephemeral znode goes with its session. This one goes when it was not renewed in time, whatever
-became of sessions: it has a time to live, of which the servers keep count.
+An ephemeral znode ends with its session. This znode ends when it is not renewed in time, whatever
+happens to sessions.
 
-Rules:
-1. It is renewed three times as often as needed, by writing its data again. One write comes after
-   the other, so what was said last stands there last.
-2. When it is missing, as after a long outage, it is made anew.
-3. Who leaves deletes it, unless another hand has written it since.
+1. The client renews it three times per time to live, by writing its data again. It sends one write
+   at a time, so the latest data win.
+2. If the znode is missing, as after a long outage, the client creates it again.
+3. At the end of the block the client deletes it, unless somebody else has written it since.
 
-Limits: the servers must permit znodes with a time to live. One that has children does not go. One
-that was there before keeps the time to live that it was made with.
+Limits: the servers must permit znodes with a time to live. A znode with children does not expire. A
+znode that existed before keeps its own time to live.
 """
 
 from collections.abc import AsyncIterator
@@ -28,7 +27,7 @@ from coord.frozen import define, frozen
 from coord.wire.errors import NoNode
 
 KEPT_SECONDS = 30.0
-"""How long a znode stands without being renewed."""
+"""The default time to live."""
 
 
 @frozen
@@ -45,19 +44,19 @@ class KeptPlace:
 
 @define(eq=False)
 class KeptZnode(Leftover):
-    """What stands at the servers, or may."""
+    """The kept znode, which may exist."""
 
     is_owned = False
 
     data: bytes = attrs.field(default=b"", init=False)
-    """What it shall hold."""
+    """The data for the next write."""
     mzxid: int = attrs.field(default=0, init=False)
-    """That of the last write that was answered."""
+    """The zxid of the last write that was answered."""
     is_in_doubt: bool = attrs.field(default=False, init=False)
-    """Whether a write came after it that was given up."""
+    """Whether a later write was sent and not answered."""
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it if it is as we left it; NoNode when it is not."""
+        """Delete it unless somebody else has written it; raise NoNode otherwise."""
         await calls.sync()
         assert self.path is not None
         found, stat = await calls.get(self.path)
@@ -78,9 +77,9 @@ class Kept:
         self.path: str = place.path
         """The znode."""
         self.seconds: float = place.seconds
-        """How long it stands without being renewed."""
+        """Its time to live."""
         self.scope = trio.CancelScope()
-        """That of the body."""
+        """The body's cancel scope."""
         self.failure: Exception | None = None
         """Why it could not be kept."""
         self._calls = calls
@@ -89,10 +88,10 @@ class Kept:
         self._renewing = trio.CancelScope()
 
     async def update(self, data: bytes) -> None:
-        """Give it other data; return when they are written.
+        """Write other data; return when they are written.
 
-        Waits while there is no connection. They hold for later renewals, also when it is cancelled.
-        Raises LockLost when the block has ended.
+        Waits while there is no connection. Later renewals write these data even if the call is
+        cancelled. Raises LockLost when the block has ended.
         """
         if self._znode.is_unwanted:
             raise LockLost(self.path, self._znode.mzxid, BLOCK_ENDED)
@@ -114,7 +113,7 @@ class Kept:
                 self.scope.cancel()
 
     def stop(self) -> None:
-        """Renew it no more. For the client's own use."""
+        """Stop renewing it. For the client's own use."""
         self._znode.is_unwanted = True
         self._renewing.cancel()
 
@@ -143,4 +142,4 @@ async def keeping(
             yield kept
     finally:
         kept.stop()
-        await janitor.remove(znode)  # one that cannot be deleted goes when its time is over
+        await janitor.remove(znode)  # if that fails, the znode expires

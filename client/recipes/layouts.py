@@ -1,7 +1,6 @@
-"""How contenders are named: in our own way, and as other libraries name theirs.
+"""How contenders are named, in our own layout and in those of other libraries.
 
-Programs that use the same layout of the same recipe on the same path contend with each other,
-whatever library they are written with:
+Programs that use the same layout, recipe and path contend with each other, whatever their library:
 
 | layout | lock | read/write lock | semaphore | election |
 | --- | --- | --- | --- | --- |
@@ -9,22 +8,22 @@ whatever library they are written with:
 | curator | InterProcessMutex | InterProcessReadWriteLock | InterProcessSemaphoreV2 | LeaderLatch |
 | zk (go-zookeeper) | Lock | - | - | - |
 
-In our own layout a contender has one znode by which our programs know it, and aliases, one for each
-other library; a leader has two for Curator, whose LeaderSelector is a lock. All are created at
-once, so nobody stands between them, and everybody sees the same order. So those libraries and we
-exclude each other without being told, but for semaphores.
+In our own layout a contender has one znode for coord's clients, and an alias znode for each other
+library. A leader has two aliases for Curator, whose LeaderSelector is a lock. One multi creates
+them all, so every library sees the same order. Those libraries and we therefore exclude each other
+without any setting, except in semaphores.
 
-There must be aliases before anybody of another library comes: such a one creates its znode, looks
-for names that it knows, and goes in when there is none before it. An alias that is made once it has
-been seen comes too late, and no path is known to be ours alone, for nothing keeps others from it.
-One name for all is none: before the number our programs want a dash after the session, kazoo
-`__lock__`, and Curator `lock-`.
+The aliases must exist before a client of another library arrives. Such a client creates its znode
+and enters if it sees no name that it knows ahead, so an alias created later would be too late.
+Nothing keeps other libraries away from a path, so every contender needs aliases. One name cannot
+serve all: before the number, coord expects the session and a dash, kazoo `__lock__`, and Curator
+`lock-`.
 
-kazoo passes over names that it does not know, and Curator sorts them by the whole name. The Lock of
-go-zookeeper fails on them: it is kept out, and `client.recipes.strays` deletes what it leaves.
+kazoo skips names that it does not know, and Curator sorts them by the whole name. The Lock of
+go-zookeeper fails on them: it is kept out, and `strays` deletes the znodes that it leaves.
 
-As in kazoo, `lock` of the kazoo layout does not see those who read: beside readers it takes a
-`write_lock`. In our own layout the two are the same.
+As in kazoo, `lock` in the kazoo layout does not see readers: use `write_lock` beside them. In our
+own layout the two are the same.
 """
 
 import re
@@ -38,33 +37,31 @@ from coord.frozen import frozen
 from coord.lazy import lazy_pattern
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
-"""Whose names the contenders bear: "coord" contends with all of them, another one with its like.
+"""Which library's names the contenders use. "coord" contends with all, the others with their own.
 
     async with zk.lock("/locks/nightly", layout="curator") as held:
         await work(held.token)
 """
 
 Kind = Literal["write", "read", "upgrade"]
-"""What a contender wants: to be alone, to share with others that read, or as a reader alone."""
+"""What a contender wants: the lock alone, shared with readers, or an upgrade of its read lock."""
 
 _SESSION_BITS = (1 << 64) - 1
 
 _NUMBER = r"(-?\d{10,})$"
 
 _SIGN = "c002d000"
-"""Tells our contenders from Go's, and from those of releases that delete no strays."""
+"""Tells our contenders from Go's, and from those of releases that do not delete strays."""
 
 
 @frozen(order=True)
 class Contender:
-    """One znode of a queue, as its name tells."""
+    """One znode of a queue, parsed from its name."""
 
     number: int
-    """Its place: the lowest is first."""
+    """Its sequence number: the lowest is first."""
     name: str
-    """The znode's name."""
     kind: Kind = attrs.field(order=False)
-    """What it wants."""
 
 
 @frozen
@@ -72,48 +69,47 @@ class Layout:
     """How the contenders of one library are named."""
 
     prefixes: Mapping[Kind, str]
-    """What stands before the number; {marker} and {session} are filled in."""
+    """The name before the sequence number; {marker} and {session} are filled in."""
     pattern: re.Pattern[str]
     """Finds the tag and the number of a contender."""
     tags: Mapping[str, Kind]
-    """What the tags mean."""
     dashes: bool
     """Whether markers are written with dashes."""
     container: bool
-    """Whether the servers shall delete the parent once the last contender has gone."""
+    """Whether the servers delete the parent once the last contender has gone."""
     aliases: Mapping[Kind, tuple[str, ...]] = attrs.field(factory=dict)
-    """The same of its other znodes, by which other libraries know it."""
+    """The prefixes of the aliases, by which other libraries see the contender."""
     sign: str = ""
     """The hexadecimal digits with which its markers begin."""
 
     def parse(self, name: str) -> Contender | None:
-        """Return the contender of this name; None for another znode, as an alias is."""
+        """Return the contender of this name; None for any other znode, such as an alias."""
         found = self.pattern.search(name)
         if found is None:
             return _FOREIGN.parse(name) if self.aliases else None
         return Contender(int(found[2]), name, self.tags[found[1]])
 
     def contenders(self, names: Iterable[str]) -> list[Contender]:
-        """Return the contenders among these names, the first one first."""
+        """Return the contenders among these names, in their order."""
         return sorted(each for each in map(self.parse, names) if each is not None)
 
     def names(self, kind: Kind, marker: str, session_id: int) -> list[str]:
-        """Return what the servers shall append a number to: for its znode, and for the aliases."""
+        """Return the prefixes of a contender's znode and of its aliases."""
         prefixes = (self.prefixes[kind], *self.aliases.get(kind, ()))
         session = session_id & _SESSION_BITS
         return [prefix.format(marker=marker, session=session) for prefix in prefixes]
 
     def marker(self) -> str:
-        """Return what no other name contains."""
+        """Return a new unique marker."""
         unique = uuid.uuid4()
         return self.sign + (str(unique) if self.dashes else unique.hex)[len(self.sign) :]
 
 
 BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
-"""The name of what kazoo makes for a semaphore and a double barrier: the marker alone."""
+"""kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
 
 _OURS = "[0-9a-f]{32}-[0-9a-f]{16}"
-"""Marker and session, with which all names begin that we give in our own layout."""
+"""The marker and the session, with which every name in our own layout begins."""
 
 _CURATOR_TAGS: dict[str, Kind] = {
     "lock-": "write",
@@ -133,7 +129,7 @@ _FOREIGN = Layout(
     dashes=False,
     container=False,
 )
-"""The contenders of all other libraries, as we see them from our own layout."""
+"""The contenders of all other libraries, as our own layout parses them."""
 
 _COORD = Layout(
     {
@@ -152,8 +148,8 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     """Return our own layout with aliases, which end as the names of kazoo and of Curator do."""
     begin = "{marker}-{session:016x}"
     aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
-    # Curator compares a name that it does not know with the numbers of the others. With a letter
-    # first it comes last; "00a..." would come before 0100000000, and each would wait for the other.
+    # Curator compares an unknown name with the numbers of the others. A name that begins with a
+    # letter comes last. "00a..." would come before 0100000000, and each would wait for the other.
     return attrs.evolve(_COORD, aliases=aliases, sign=_SIGN)
 
 
@@ -167,7 +163,7 @@ _COORD_SHARED = _known_as(
     }
 )
 
-# kazoo makes sure of the parent once and then relies on it, so there it is no container.
+# kazoo creates the parent once and then relies on it, so the parent must not be a container.
 _KAZOO = Layout(
     {"write": "{marker}__lock__"},
     lazy_pattern("(__lock__)" + _NUMBER),
@@ -212,7 +208,7 @@ _CURATOR_LATCH = Layout(
     container=True,
 )
 
-# go-zookeeper takes Curator's names and kazoo's for contenders, whoever made them.
+# go-zookeeper takes Curator's and kazoo's names for contenders too.
 _ZK = Layout(
     {"write": "_c_{marker}-lock-"},
     lazy_pattern("(lock-|__)" + _NUMBER),
@@ -227,12 +223,12 @@ _UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
 def may_be_go(name: str) -> bool:
-    """Whether go-zookeeper may have made this znode; else the layout "zk" of an earlier release."""
+    """Whether this znode is go-zookeeper's, or that of an earlier release with the layout "zk"."""
     return _GO.fullmatch(name) is not None
 
 
 def is_surely_go(name: str) -> bool:
-    """Whether go-zookeeper has made it: 63 of its 64 markers are no UUID, as all of ours are."""
+    """Whether this znode is go-zookeeper's: our markers are UUIDs, and 63 in 64 of Go's are not."""
     return may_be_go(name) and _UUID4.match(name) is None
 
 
@@ -273,17 +269,16 @@ SEEN: dict[LayoutName, Layout] = {
     "curator": _CURATOR_ANY,
     "zk": _ZK,
 }
-"""All of these, to be looked at."""
+"""The layouts by which `describe_lock` parses contenders of every kind."""
 
 
 @frozen
 class SemaphoreLayout:
-    """Where a semaphore of one library keeps what: {path} is filled in."""
+    """The paths of a semaphore in one library; {path} is filled in."""
 
     door: str
-    """The lock that lets those who want a permit in one by one."""
+    """The lock that admits clients to the permits one by one."""
     door_layout: Layout
-    """The names of its contenders."""
     permits: str
     """The parent of the permits."""
     prefix: str
@@ -291,9 +286,9 @@ class SemaphoreLayout:
     sequential: bool
     """Whether the servers append a number to it."""
     limit: str | None
-    """The znode whose data is the limit; None where every client is told it."""
+    """The znode whose data is the limit; None if each client passes its own."""
     alias: str | None = None
-    """One more znode of a permit, by which kazoo counts it; {marker} is filled in."""
+    """A second znode for each permit, which kazoo counts; {marker} is filled in."""
 
     def name(self, marker: str, session_id: int) -> str:
         """Return the name of a permit, without the number that the servers may append."""
@@ -338,16 +333,16 @@ _OF_A_HOLD = lazy_pattern(
 
 _BESIDE = {
     lazy_pattern(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
-    lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # who is at a double barrier
+    lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
     lazy_pattern(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
 }
-"""Names that a program may give as well, and what else is there where a recipe has given them."""
+"""Names that a program could use too -> a znode that exists only if a recipe gave the name."""
 
 
 def is_of_a_hold(path: str) -> bool | str:
-    """Tell the ephemeral znodes of holds and of their contenders, whatever the layout.
+    """Tell whether an ephemeral znode belongs to a hold or a contender, in any layout.
 
-    A path: it is one if that znode is there.
+    A path as the result means: yes, if the znode at that path exists.
     """
     if _OF_A_HOLD.search(path) is not None:
         return True
@@ -360,7 +355,7 @@ AnyLayout = TypeVar("AnyLayout", Layout, SemaphoreLayout)
 
 
 def layout_of(table: Mapping[LayoutName, AnyLayout], name: LayoutName, what: str) -> AnyLayout:
-    """Return a layout; raise ValueError where that library has no such recipe."""
+    """Return a layout; raise ValueError if that library has no such recipe."""
     if name not in table:
         raise ValueError(f"layout {name!r} has no {what}; these have: {', '.join(sorted(table))}")
     return table[name]

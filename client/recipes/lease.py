@@ -1,31 +1,29 @@
-"""A lease: something held for so many seconds at a time, by the servers' clock.
+"""Leases: holds that last a fixed number of seconds per renewal, by the servers' clock.
 
-A lock ends with its session. A lease does not: whoever holds it may lose its session, be restarted
-by another network, or sleep, and has it still for as long as was agreed.
+A lock ends with its session; a lease does not. The holder can lose its session, change networks or
+sleep, and keeps the lease for the agreed time.
 
-Znodes below the lease's own, which holds the name of the present term, or nothing:
-    term-MARKER   a term: its mtime is when it was renewed last; its data is for how many seconds
-                  that is good, then a line break, then what the holder says of itself
-    clock         written to learn what time it is
-    lease_holder  by which kazoo knows the term: see `client.recipes.lease_holder`
+The lease's znode holds the name of the current term, or nothing. Its children:
+    term-MARKER   a term. Its mtime is the last renewal. Its data is the duration in seconds, a
+                  line break, and the holder's own data
+    clock         written to read the servers' time from its mtime
+    lease_holder  shows the term to kazoo: see `lease_holder`
 
-Rules:
-1. A term is over when it was renewed longer ago than it is good for. Who comes learns from the
-   servers' clock how long ago that was: its mtime is compared with that of a write just made. From
-   then on the clock of who waits counts, which nobody sets, and each renewal is new when it is
-   heard of. One that seems to come from the future was dated by a clock that was set back since: it
-   counts as just made.
-2. A term begins in one multi, which deletes the one before in the version that was found to be
-   over: a renewal that came in between wins.
-3. The holder counts from before it sent the renewal that was answered last. So its body is
-   cancelled while the term stands: all that its own clock must do is to run at the right speed.
-4. A term's znode bears a name that no other has. So a guard on it holds for this term only.
+1. A term is over when its last renewal is older than its duration. An arriving contender takes that
+   age from the servers' clock: it compares the term's mtime with that of a fresh write. After that
+   it counts on its own monotonic clock, and takes each renewal as new when it hears of it. An mtime
+   in the future means that the servers' clock was set back, and counts as new too.
+2. One multi begins a term and deletes the previous one, conditional on the version that was found
+   to be over. A renewal that comes in between wins.
+3. The holder counts from the moment before it sent the last answered renewal. Its body is therefore
+   cancelled before the term is over, provided that its clock runs at the right speed.
+4. Each term's znode has a unique name, so a guard holds for that term only.
 
-Limits: the servers' clocks may differ by SKEW_SECONDS, for a new leader brings its own. Where one
-jumps further ahead, who comes just then, before the next renewal, takes a term that stands for one
-that is over: a guard, or the token, stops the former holder. A holder that dies keeps others out
-until its term is over, and leaves two small znodes until the next term. A renewal is a read and a
-write, three to a term.
+Limits: the servers' clocks may differ by SKEW_SECONDS, since a new leader brings its own. If the
+clock jumps further ahead, a contender that arrives before the next renewal takes over a running
+term; a guard or the token then stops the former holder. A holder that dies blocks others until its
+term is over, and leaves two small znodes until the next term. A renewal costs a read and a write,
+three times per duration.
 """
 
 import math
@@ -55,25 +53,25 @@ from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SetDataReply, SetDataRequest
 
 SKEW_SECONDS = 1.0
-"""By how much the servers' clocks may differ: others wait for so much longer."""
+"""How far the servers' clocks may differ. Contenders wait this much longer."""
 
 PAUSE_SECONDS_MAX = 60.0
-"""How often who waits looks again: the clock by which kazoo has the lease may have been set."""
+"""A waiting contender checks at least this often: kazoo's lease ends by a clock that can be set."""
 
 LOOK_SECONDS = 1.0
-"""How often the holder looks at its clock, which may have run on in a sleep."""
+"""The holder reads its clock this often, because the machine may have been suspended."""
 
 
 @define(eq=False)
 class LeaseTerm(Leftover):
-    """A term that may stand, and shall not when its block has ended. No session owns it."""
+    """The znodes of a term. They are persistent, so the client must delete them."""
 
     is_owned = False
 
     token: int = attrs.field(default=0, init=False)
-    """zxid of its beginning."""
+    """The zxid at which it began."""
     sent_at: float = attrs.field(default=0.0, init=False)
-    """When the renewal that was answered last was sent, by the client's clock."""
+    """When the last answered renewal was sent, by the client's clock."""
     ahead: float = attrs.field(default=0.0, init=False)
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
 
@@ -83,7 +81,7 @@ class LeaseTerm(Leftover):
         return f"term-{self.marker}"
 
     async def take_away(self, calls: Calls) -> None:
-        """Give the lease back; NoNode when the term does not stand."""
+        """Release the lease; raise NoNode when this term is not the current one."""
         await calls.sync()
         assert self.path is not None
         while True:
@@ -161,7 +159,7 @@ class Lease(BaseHold):
             await trio.sleep(min(left, LOOK_SECONDS))
 
     async def stop(self) -> None:
-        """Let nothing be written any more. Cannot be cancelled, and takes no time."""
+        """Stop renewing, and wait until no renewal can be sent. Brief, and cannot be cancelled."""
         self._renewing.cancel()
         with trio.CancelScope(shield=True):
             await self._stopped.wait()
@@ -177,7 +175,7 @@ class Lease(BaseHold):
             self._term.sent_at = sent_at
 
     async def _write(self) -> bool:
-        """Renew the term once; False: nobody knows whether it was."""
+        """Renew the term once; return False if the renewal is not confirmed."""
         term = self._term
         assert term.path is not None
         version = await lease_holder.version(self._calls, term.parent, term.marker)
@@ -195,7 +193,7 @@ class Lease(BaseHold):
             return False
         except MultiFailed as failed:
             failed.raise_unless(BadVersion)
-            return False  # an attempt before this one arrived late, or kazoo has it: look again
+            return False  # an earlier attempt arrived late, or kazoo has taken the lease
         assert isinstance(renewed.reply, SetDataReply)
         term.ahead = renewed.reply.stat.mtime / 1000 - self._calls.loop.settings.clock()
         return True
@@ -209,7 +207,7 @@ class LeaseContender(Acquirer):
     """The lock under which kazoo takes the lease. It has our path and data, too."""
     seconds: float = attrs.field()
     _ends: dict[int, float] = attrs.field(factory=dict, init=False)
-    """When the term of others ends by our own clock, by the zxid of its last renewal."""
+    """When another holder's term ends by our clock; the key is the zxid of its last renewal."""
 
     @seconds.validator
     def _check_seconds(self, _attribute: object, seconds: float) -> None:
@@ -223,11 +221,11 @@ class LeaseContender(Acquirer):
 
     @property
     def record(self) -> bytes:
-        """What the znode of our term holds."""
+        """The data of our term's znode."""
         return f"{self.seconds!r}\n".encode() + self.door.data
 
     async def acquire(self, *, wait: bool) -> Place:
-        """Begin a term once no other term stands."""
+        """Begin a term once no other term is running."""
         turn = await self.lines.take(f"{self.parent} as a lease", alone=True, wait=wait)
         return await self._in_turn(turn, self._acquire(wait=wait))
 
@@ -247,7 +245,7 @@ class LeaseContender(Acquirer):
         return Place(term, path, term.token)
 
     async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> bool:
-        """Begin the term, or wait until it is worth another look."""
+        """Try to begin the term; return False, possibly after a wait, if another try is needed."""
         watched.begin()
         watched.expect(self.parent, WatcherType.DATA)
         try:
@@ -256,7 +254,7 @@ class LeaseContender(Acquirer):
             await self.calls.ensure(self.parent)
             return False
         if root.data == term.name.encode():
-            term.token = root.stat.mzxid  # begun, though the reply was lost
+            term.token = root.stat.mzxid  # it has begun, but the reply was lost
             return True
         left, ends = await self._term_before(root, watched)
         if left <= 0:
@@ -271,8 +269,8 @@ class LeaseContender(Acquirer):
     async def _term_before(
         self, root: Znode, watched: WatchSet
     ) -> tuple[float, list[MultiOperation]]:
-        """Return for how long the term that the lease names still stands, and what ends it then."""
-        if root.data.startswith(b"term-"):  # all else there is replaced
+        """Return the seconds that the current term has left, and the delete that ends it then."""
+        if root.data.startswith(b"term-"):  # any other data are overwritten
             path = f"{self.parent}/{root.data.decode()}"
             watched.expect(path, WatcherType.DATA)
             with suppress(NoNode):
@@ -292,7 +290,7 @@ class LeaseContender(Acquirer):
     async def _replace_kazoos(
         self, term: LeaseTerm, root: Znode, ends: list[MultiOperation], *, wait: bool
     ) -> bool:
-        """Begin the term where kazoo may be about to take the lease."""
+        """Begin the term under kazoo's lock, because kazoo may be about to take the lease."""
         entry = await self.door.acquire(wait=wait)
         try:
             theirs = await lease_holder.find(self.calls, self.parent)
@@ -331,14 +329,14 @@ class LeaseContender(Acquirer):
         return True
 
     async def _seconds_left(self, standing: Znode) -> float:
-        """Return for how long a term stands without another renewal (rule 1)."""
+        """Return how long a term lasts without another renewal (rule 1)."""
         clock, renewal = self.calls.loop.settings.clock, standing.stat.mzxid
         if renewal not in self._ends:
             try:
                 good_for = float(standing.data.partition(b"\n")[0])
             except ValueError:
-                good_for = self.seconds  # written by another hand: it gets what we would get
-            is_new = bool(self._ends)  # it came while we waited: that clock may be set meanwhile
+                good_for = self.seconds  # foreign data: assume our own duration
+            is_new = bool(self._ends)  # renewed while we waited: do not rely on the servers' clock
             age = 0 if is_new else max(0, await self._now_ms() - standing.stat.mtime_ms) / 1000
             self._ends.clear()
             self._ends[renewal] = clock() + good_for + SKEW_SECONDS - age

@@ -1,16 +1,15 @@
-"""The znode by which kazoo's NonBlockingLease knows who has a lease.
+"""The znode `LEASE/lease_holder`, from which kazoo's NonBlockingLease learns who has a lease.
 
-Znode: `LEASE/lease_holder`; its data are JSON: who has the lease, and until when, by UTC.
+Its data is JSON: the holder, and the end of the lease in UTC.
 
-Rules:
-1. Ours is made, renewed and deleted in one multi with the term that it stands for.
-2. kazoo deletes one that is over and makes its own, in two writes, while it has its lock at the
-   path of the lease. So who finds one that is over goes through that lock, and reads it again.
-3. kazoo writes its own once, so that has version 0. Ours is written twice when it is made: no
-   renewal of ours, which demands a version, can replace kazoo's.
+1. We create, renew and delete it in the same multi as the term that it stands for.
+2. kazoo replaces an expired one in two writes, while it holds its lock at the lease's path. When we
+   find an expired one, we therefore take that lock and read the znode again.
+3. kazoo writes its znode once, so it has version 0. We write ours twice when we create it. Our
+   renewals are conditional on a version, so they can never overwrite kazoo's znode.
 
-Limits: kazoo goes by its own clock. Where that is ahead by more than two thirds of a term it takes
-a lease that stands; the holder learns of it with its next renewal.
+Limits: kazoo uses its own clock. If that is ahead by more than two thirds of the duration, kazoo
+takes a lease that is still held. The holder finds out at its next renewal.
 """
 
 import datetime
@@ -30,12 +29,12 @@ else:
     json = LazyModule("json")
 
 _VERSION = 1
-"""That of kazoo's format."""
+"""The version of kazoo's format."""
 
 _DATE = "%Y-%m-%dT%H:%M:%S"
 
 _OURS = "coord "
-"""What our holders begin with."""
+"""The prefix of our holders' names."""
 
 
 def path_below(lease: str) -> str:
@@ -44,13 +43,13 @@ def path_below(lease: str) -> str:
 
 
 def record(marker: str, end: float) -> bytes:
-    """Return what kazoo reads of a term of ours. end: in seconds since 1970."""
-    until = datetime.datetime.fromtimestamp(end + 1, datetime.UTC).strftime(_DATE)  # it cuts off
+    """Return the data that show our term to kazoo. end: in seconds since 1970."""
+    until = datetime.datetime.fromtimestamp(end + 1, datetime.UTC).strftime(_DATE)  # rounds up
     return json.dumps({"version": _VERSION, "holder": _OURS + marker, "end": until}).encode()
 
 
 def seconds_left(znode: Znode, now: float) -> float:
-    """Return for how long kazoo has the lease; 0 where it is ours, whose term tells."""
+    """Return how long kazoo still has the lease; 0 if the znode is ours: then the term decides."""
     try:
         known = json.loads(znode.data)
         if known["holder"].startswith(_OURS):
@@ -62,7 +61,7 @@ def seconds_left(znode: Znode, now: float) -> float:
 
 
 def creation(lease: str, data: bytes) -> list[MultiOperation]:
-    """Return what makes ours (rule 3)."""
+    """Return the writes that create our znode (rule 3)."""
     path = path_below(lease)
     return [multi.create(path), multi.set_data(path, data)]
 

@@ -1,11 +1,10 @@
-"""Znodes that must go, and the task that sees to it.
+"""Znodes that the client must delete, and the janitor task that deletes them.
 
-Whoever gives up a place in a queue cannot wait for ever until that is done: it may have been
-cancelled, and there may be no connection. So it waits for a moment, and the janitor goes on: it
-deletes the znode as soon as it can, as long as the session lasts that owns it. A session that ends
-takes its znodes with it. What no session owns, or one that goes on in another client, would stay,
-so the end of a client waits for that. A client that was killed waits for nothing: whoever resumes
-its session gives back what it held.
+A task that gives up a place cannot wait for ever: it may be cancelled, or there may be no
+connection. It waits briefly, and the janitor keeps trying for as long as the owning session lasts.
+An ephemeral znode goes with its session anyway. A persistent znode would stay, and so would one of
+an exported session, so a closing client waits for those. A killed client deletes nothing: the
+client that resumes its session releases what it held.
 """
 
 from collections import deque
@@ -36,37 +35,35 @@ from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
 
 PATIENCE_SECONDS = 1.0
-"""How long somebody who leaves waits to see it done, or a third of the timeout if that is less."""
+"""How long a task waits for its znode to be deleted; at most a third of the session timeout."""
 
 _log = LibraryLog("recipes.leftovers")
 
 
 @define(eq=False)
 class Leftover:
-    """An ephemeral znode that may exist, and shall not."""
+    """A znode that may exist and must be deleted in the end."""
 
     is_owned: ClassVar[bool] = True
-    """Whether it goes with its session, if nobody deletes it before."""
+    """Whether it is ephemeral."""
 
     session: Session
-    """Its owner."""
     parent: str
-    """Where it is."""
     marker: str
-    """What its name contains, and no other's."""
+    """The unique part of its name."""
     path: str | None = None
-    """Its path; None when its number never became known."""
+    """None until the servers' sequence number is known."""
     aliases: tuple[str, ...] = ()
-    """The paths of other znodes that exist with it, and shall go with it."""
+    """Other znodes that are created and deleted with it."""
     is_unwanted: bool = attrs.field(default=False, init=False)
-    """Whether it shall go by now: whatever was held by it has ended, and says so."""
+    """Whether its release has begun. A hold then reports that it has ended."""
     done: trio.Event = attrs.field(factory=trio.Event, init=False)
-    """Set when it is gone for certain, or will not go by our hand."""
+    """Set when it is gone, or when the janitor has given up."""
     was_missing: bool = attrs.field(default=False, init=False)
-    """Whether it had gone before it was deleted here."""
+    """Whether it had gone before the janitor deleted it."""
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; NoNode when it is not there."""
+        """Delete it; raise NoNode when it is missing."""
         path = self.path or await self.find(calls)
         if path is None:
             return
@@ -84,23 +81,23 @@ class Leftover:
             raise failed.error from None
 
     async def find(self, calls: Calls) -> str | None:
-        """Return the path of a znode whose name never became known; None when there is none."""
+        """Find the znode by its marker, and note its aliases; return None if it does not exist."""
         await calls.sync(self.session)
         try:
             names, _ = await calls.children(self.parent, session=self.session)
         except NoNode:
             return None
         found = [f"{self.parent}/{name}" for name in names if self.marker in name]
-        found.sort(key=lambda path: path[-10:])  # its number comes before those of its aliases
+        found.sort(key=lambda path: path[-10:])  # its number is lower than those of its aliases
         self.aliases = tuple(dict.fromkeys((*self.aliases, *found[1:])))
         return found[0] if found else None
 
 
 class Janitor:
-    """Deletes leftovers, one after the other.
+    """Deletes leftovers, one at a time.
 
-    The queue cannot grow for ever: each entry is an acquisition of the present session that was
-    given up, and those of a session that has ended go through in no time.
+    The backlog is bounded: each entry is an acquisition that was given up, and the entries of an
+    ended session need no request.
     """
 
     def __init__(self, calls: Calls) -> None:
@@ -108,9 +105,10 @@ class Janitor:
         self._queue: deque[Leftover] = deque()
         self._wake = trio.Event()
         self._is_stuck = False
-        """Whether somebody has waited in vain for the first one: who comes behind it need not."""
+        """Whether a task has timed out waiting for the first entry. Later tasks then do not
+        wait."""
         self._heir = trio.CancelScope()
-        """That of `inherit`."""
+        """Cancels `inherit`."""
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -123,7 +121,7 @@ class Janitor:
             await self._wake.wait()
 
     async def remove(self, leftover: Leftover) -> bool:
-        """See to it that a znode goes; return whether it is gone yet. Cannot be cancelled."""
+        """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
         leftover.is_unwanted = True
         if leftover.done.is_set():
             return True
@@ -136,7 +134,7 @@ class Janitor:
         return leftover.done.is_set()
 
     async def finish(self) -> None:
-        """Wait for what would outlive the client: its session's own goes with the session."""
+        """Wait until the leftovers that would outlive the client's session are deleted."""
         self._heir.cancel()
         for leftover in self._queue.copy():
             if not leftover.is_owned or leftover.session.is_exported:
@@ -145,16 +143,18 @@ class Janitor:
                 finally:
                     if not leftover.done.is_set():
                         where = leftover.path or leftover.parent
-                        _log.warning("%s stays behind: the client ends, and no server helps", where)
+                        _log.warning(
+                            "%s stays behind: the client closed before a server could delete it",
+                            where,
+                        )
 
     async def inherit(self, session: Session, seconds: float) -> None:
-        """Give back what an earlier client of a session held, or waited for, when it was killed.
+        """Delete the contenders and holds that a killed client left in a resumed session.
 
-        All else that the session owns stays, as it is the program's own. Nothing new is held before
-        it is known what is old.
+        The session's other ephemeral znodes belong to the program, and stay. No new hold begins
+        until the old ones are listed.
 
-        seconds: the timeout that the earlier client was given; that of the resumed session may be
-            another.
+        seconds: the earlier client's session timeout; that of the resumed session may differ.
         """
         calls = self._calls
         held: list[str] | None = None
@@ -173,9 +173,9 @@ class Janitor:
                 except ReplyLost:
                     continue
                 except (SessionExpired, ClientClosed, Unimplemented):
-                    pass  # ZooKeeper before 3.6 does not tell what a session owns
+                    pass  # ZooKeeper before 3.6 cannot list a session's znodes
                 except ZooKeeperError as error:
-                    _log.warning("what an earlier client held stays behind: %r", error)
+                    _log.warning("the holds of an earlier client stay behind: %r", error)
                 calls.loop.own(session)
                 return
 
@@ -188,7 +188,7 @@ class Janitor:
                 is_first = False
                 continue
             except BadVersion:
-                continue  # somebody has written it since we looked
+                continue  # somebody has written it since we read it
             except NoNode:
                 leftover.was_missing = is_first
             except SessionExpired:
@@ -204,9 +204,9 @@ class Janitor:
 
 
 async def _outlast(calls: Calls, session: Session, seconds: float) -> None:
-    """Wait until an earlier client that lives, but was cut off, knows that it holds nothing.
+    """Wait one session timeout, so that an earlier client that is only cut off has lost its holds.
 
-    When a connection is lost, it may have been that client which has taken the session back.
+    Start over after a lost connection: that client may have taken the session back.
     """
     is_over = False
     while not is_over:
@@ -217,7 +217,7 @@ async def _outlast(calls: Calls, session: Session, seconds: float) -> None:
 
 
 async def _held(calls: Calls, session: Session) -> list[str]:
-    """Return the znodes by which an earlier client of a session held something."""
+    """Return the contenders and holds among the ephemeral znodes of a session."""
     await calls.sync(session)
     held = []
     request = GetEphemeralsRequest("/")

@@ -1,12 +1,11 @@
-"""Whose turn it is among the tasks of one client.
+"""Orders the tasks of one client that want the same lock.
 
-Tasks of one process that want the same lock stand in line here first, in the order they came, and
-only the first of them joins the queue at the servers. So a process has one znode for a lock, and
-processes take turns with each other, however many of their tasks wait.
-Those who want to share a lock do not stand in line, for they do not wait for each other.
+The tasks stand in a local line, first come first served, and only the first joins the queue at the
+servers. A process therefore has one znode per lock, and processes take turns however many of their
+tasks wait. Readers pass the line at once, since they do not wait for each other.
 
-A task that is certain to wait for itself gets an error. A task that may be awaited by the holder,
-as its child, waits, and the log names both.
+A task that would certainly wait for itself gets an error. If the holder may be waiting for the
+task, as for its child, the task waits and the log names both.
 """
 
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ from coord.frozen import define
 _log = LibraryLog("recipes.lines")
 
 
-def _tell_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
+def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
     if holder.who is waiter.who:
         _log.warning(
             "%s waits for %s behind a block that it has left open itself: it goes on only if"
@@ -43,16 +42,16 @@ def _tell_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
 @define(eq=False)
 class _Line:
     gate: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(1))
-    """Lets one through, and the others in the order they came."""
+    """Admits one task at a time, in order of arrival."""
     turns: "list[Turn]" = attrs.field(factory=list)
-    """All who stand in line or have their turn."""
+    """The tasks that wait or have their turn."""
     by_asker: "dict[int, list[Turn]]" = attrs.field(factory=dict)
-    """The same by `Asker.key`: thousands of tasks may stand in line."""
+    """The same turns by `Asker.key`: thousands of tasks may stand in line."""
     watching: trio.CancelScope | None = None
-    """That of `watch`, once somebody has had to wait."""
+    """Cancels `watch`, which starts when the first task has to wait."""
 
     async def watch(self, path: str, scope: trio.CancelScope) -> None:
-        """Name each holder once that seems to wait for a task behind it."""
+        """Warn, once per holder, if a holder seems to wait for a task behind it."""
         with scope:
             while True:
                 before = set(self.turns)
@@ -60,10 +59,10 @@ class _Line:
                 for holder, waiter in self._waits():
                     if waiter in before and not holder.is_named and holder.may_await(waiter):
                         holder.is_named = True
-                        _tell_of_wait(path, holder.asker, waiter.asker)
+                        _warn_of_wait(path, holder.asker, waiter.asker)
 
     def _waits(self) -> "Iterator[tuple[Turn, Turn]]":
-        """Yield each turn that is through the gate with each later one that has to wait for it."""
+        """Yield each pair of a holder and a later turn that waits for it."""
         writers = [each for each in self.turns if each.is_alone]
         for holder in (each for each in self.turns if each.is_through):
             for waiter in self.turns if holder.is_alone else writers:
@@ -73,26 +72,26 @@ class _Line:
 
 @define(eq=False)
 class Turn:
-    """The turn of one task, until it leaves."""
+    """One task's position in a line."""
 
     _lines: dict[str, _Line]
     _path: str
     asker: Asker
     is_alone: bool
     number: int
-    """Greater than that of all before it in the line."""
+    """Increases along the line."""
     is_through: bool = False
-    """Whether it has passed the gate, or needs not."""
+    """Whether it has passed the gate, or need not."""
     is_named: bool = False
     """Whether the log has said that another task waits for it."""
     parents: tuple[int, ...] = attrs.field(factory=PARENTS.get, init=False)
 
     def may_await(self, waiter: "Turn") -> bool:
-        """Whether this holder has started the waiter, or waits for some other thread."""
+        """Whether this holder has started the waiter, or waits for another thread."""
         return id(self.asker.who) in waiter.parents or self.asker.waits_for_a_thread()
 
     def leave(self) -> None:
-        """Let the next one through."""
+        """Leave the line, and admit the next task."""
         line = self._lines[self._path]
         if self.is_alone and self.is_through:
             line.gate.release()
@@ -107,16 +106,16 @@ class Turn:
 
 
 class Lines:
-    """The lines of one client, by path. A path whose line is empty takes no room."""
+    """The lines of one client, by path. An empty line is removed."""
 
     def __init__(self) -> None:
         self._lines: dict[str, _Line] = {}
 
     async def take(self, path: str, *, alone: bool, wait: bool) -> Turn:
-        """Return a turn: with `alone` once nobody else has such a one.
+        """Return a turn. With `alone`, first wait until no other task has such a turn.
 
-        Raises RuntimeError when this task has a turn already and would wait for itself, and
-        trio.WouldBlock, without `wait`, when somebody else has it.
+        Raises RuntimeError when this task would wait for itself. Without `wait`, raises
+        trio.WouldBlock instead of waiting.
         """
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines.get(path)

@@ -1,24 +1,20 @@
-"""Being a member of a group, session after session; and seeing who is.
+"""Group membership that lasts across sessions, and watching a group's members.
 
-Znodes: `GROUP/NAME` for each member, ephemeral; its data is what the member says of itself.
+Each member has an ephemeral znode `GROUP/NAME` with the data that it publishes.
 
-Rules:
-1. A member's znode is owned by the client's present session. When that has ended, or when somebody
-   deleted the znode, it is made anew.
-2. A znode of the same name is our own, when our present session owns it, also where an earlier
-   process has made it in a session that was resumed; a remainder, when a session owns it in which
-   this member was before, and then it is deleted; and somebody else's otherwise, and then it is
-   waited for until it goes: it may be that of an earlier process.
-3. One task writes the znode. So what the member says last is what stands there last.
-4. A member whose health check fails is out: its znode is deleted, and made anew once the check
-   passes.
-5. Who leaves deletes the znode of its last session, and no other.
-6. Who looks sees states of one moment; those that come faster than they are consumed melt into one,
-   and the latest is always given.
+1. The client's current session owns the member's znode. The client creates the znode again when the
+   session has ended, or when somebody has deleted it.
+2. If a znode of that name exists, its owner decides. If that is our current session, the znode is
+   ours, even if an earlier process created it. If it is an earlier session of this member, we
+   delete the znode. For any other session, perhaps an earlier process's, we wait until it is gone.
+3. One task writes the znode, so the latest data win.
+4. While the health check fails, the member has no znode.
+5. A member that leaves deletes only the znode of its last session.
+6. A watcher sees consistent states of the group. A slow watcher skips states, but always gets the
+   latest.
 
-Limits: between the end of a session and the next nobody sees the member. Two members that bear the
-same name at the same time in different processes take turns, for as long as each of them lives. A
-group may be large, but every client that looks holds all of it in memory.
+Limits: a member is absent between the end of one session and the next. Two processes with the same
+member name take turns, each for as long as it lives. Every watcher keeps the whole group in memory.
 """
 
 from collections import deque
@@ -49,15 +45,15 @@ from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import SetDataRequest
 
 SESSIONS_MAX = 16
-"""Sessions that a member remembers to have been in: what older ones left has long expired."""
+"""How many sessions a member remembers. The znodes of older ones have long expired."""
 
 
 @define(eq=False)
 class Registration(Leftover):
-    """The znode of a member in one session. Its name tells nothing, so its owner does."""
+    """A member's znode in one session. Only its owner shows that it is ours."""
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; NoNode when it is not there."""
+        """Delete it; raise NoNode when it is missing or another session's."""
         assert self.path is not None
         await calls.sync(self.session)
         stat = await calls.exists(self.path, session=self.session)
@@ -78,9 +74,10 @@ class Member:
         self.path = path
         """The znode, as the client sees it."""
         self.token = 0
-        """The fencing token: czxid of the znode, greater after each registration; 0 before."""
+        """The fencing token: the znode's czxid, which grows with each registration; 0 without
+        one."""
         self.left_by = trio.CancelScope()
-        """Cancelled when the membership cannot be kept up, to end the body."""
+        """The body's cancel scope: cancelled when the membership cannot be kept up."""
         self.failure: Exception | None = None
         """Why it could not be kept up."""
         self.registration: Registration | None = None
@@ -99,26 +96,23 @@ class Member:
 
     @property
     def name(self) -> str:
-        """What the member is called in its group."""
+        """The member's name in its group."""
         return self.path.rpartition("/")[2]
 
     @property
     def is_registered(self) -> bool:
-        """Whether the znode was there when this client last heard, in a session that may live.
-
-        False once the block has ended.
-        """
+        """Whether the znode exists, as far as this client knows. False after the block."""
         registration = self.registration
         if self.token == 0 or registration is None or self._stopped.is_set():
             return False
         return registration.session.ended is None
 
     def guard(self) -> Guard:
-        """Return what lets a transaction fail, with NoNode, while the znode is not there.
+        """Return a guard: it makes a transaction fail with NoNode while the znode is missing.
 
-        async with zk.member("/workers") as me, zk.transaction() as both:
-            both.add(me.guard())
-            both.set_data("/state", b"...")
+            async with zk.member("/workers") as me, zk.transaction() as both:
+                both.add(me.guard())
+                both.set_data("/state", b"...")
 
         Raises LockLost when the block has ended.
         """
@@ -127,16 +121,16 @@ class Member:
         return Guard(self._full, is_over=lambda: not self.is_registered)
 
     async def update(self, data: bytes) -> None:
-        """Say something else from now on; return when it is written.
+        """Publish other data; return when they are written.
 
             async with zk.member("/workers", b"idle") as me:
                 await me.update(b"busy")
 
-        Waits while there is no connection, but not for a health check that fails. It holds for
-        later registrations, also when it is cancelled.
-        Raises LockLost when the block has ended, or ends before it is written.
+        Waits while there is no connection, but returns at once while the health check fails. Later
+        registrations use these data even if the call is cancelled. Raises LockLost when the block
+        has ended, or ends before they are written.
 
-        data: what it says of itself from now on.
+        data: what the member publishes from now on.
         """
         self._demand_block()
         self._data = data
@@ -146,7 +140,7 @@ class Member:
         await self._until_written(wanted, or_out=True)
 
     async def registered(self) -> None:
-        """Wait until the znode is there, with what was said last.
+        """Wait until the znode exists and has the latest data.
 
             async with zk.member("/workers") as me:
                 await me.registered()
@@ -167,12 +161,12 @@ class Member:
 
     def _demand_block(self) -> None:
         if self.failure is not None:
-            raise self.failure.with_traceback(None)  # else it grows with each call
+            raise self.failure.with_traceback(None)  # or it would grow with each call
         if self._stopped.is_set():
             raise LockLost(self.path, self.token, BLOCK_ENDED)
 
     async def be_checked(self, health: HealthCheck, scope: trio.CancelScope) -> None:
-        """Be out while a check fails, until cancelled. For the client's own use."""
+        """Withdraw the member while its check fails, until cancelled. For the client's own use."""
         with scope:
             while True:
                 self._set_out(is_out=not await health.passes(self.path))
@@ -185,7 +179,7 @@ class Member:
             self._lot.unpark_all()
 
     async def run(self) -> None:
-        """Keep the znode as it shall be, until `stop`. For the client's own use."""
+        """Keep the znode up to date until `stop`. For the client's own use."""
         try:
             with self._scope:
                 while True:
@@ -204,13 +198,13 @@ class Member:
             self._lot.unpark_all()
 
     async def stop(self) -> None:
-        """Let nothing be written any more. Cannot be cancelled, and takes no time."""
+        """Stop `run`, and wait until no write can be sent. Brief, and cannot be cancelled."""
         self._scope.cancel()
         with trio.CancelScope(shield=True):
             await self._stopped.wait()
 
     async def _establish(self) -> bool:
-        """Bring the znode to what it shall be; False: somebody else's stands there."""
+        """Create, update or delete the znode as needed; return whether the member is registered."""
         while True:
             session = await self._calls.loop.attached()
             if session.id not in self._sessions:
@@ -237,7 +231,7 @@ class Member:
                     self.token = 0
                     return False
             except (NodeExists, BadVersion, SessionExpired, ReplyLost):
-                continue  # another look tells what there is now
+                continue  # read it again
             except NoNode:
                 await self._calls.ensure(self._full.rpartition("/")[0] or "/")
 
@@ -268,9 +262,9 @@ async def membership(
     names: set[str],
     health: HealthCheck | None = None,
 ) -> AsyncIterator[Member]:
-    """Be a member while the body runs; `names` are those that this client bears.
+    """Be a member while the body runs. `names` has the paths of this client's members.
 
-    With a health check the body begins at once: what is asked for may be what it does.
+    With a health check the body begins at once, because the check may depend on the body's work.
     """
     full = member._full  # noqa: SLF001
     if full in names:
@@ -296,7 +290,7 @@ async def membership(
 
 
 class Members(Iteration[dict[str, bytes]]):
-    """The members of a group: name and data of each, the first at once, then after each change.
+    """Yields the name and data of each member: at once, and then after each change.
 
     async for members in zk.members("/workers"):
         print(sorted(members))

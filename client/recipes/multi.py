@@ -1,7 +1,7 @@
-"""What recipes put into one request: several writes of which all are carried out, or none.
+"""Transactions for recipes.
 
-As `client.transactions`, but on the paths of the servers, pinned to a session where need be, and
-with the place of the write that failed: recipes decide by it what to do next.
+Unlike `Transaction`, they take the servers' paths, can be pinned to a session, and report which
+write failed, so that a recipe can decide what to do next.
 """
 
 from coord.client.calls import OPEN_ACL, Calls
@@ -10,7 +10,6 @@ from coord.client.transactions import failure
 from coord.wire.errors import RuntimeInconsistency, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.records import Acl
 from coord.wire.requests import (
     CheckRequest,
     CreateRequest,
@@ -21,12 +20,12 @@ from coord.wire.requests import (
 
 
 class MultiFailed(Exception):  # noqa: N818  (it says what happened to the multi)
-    """Nothing was carried out, because one of the writes failed."""
+    """Nothing was applied, because one of the writes failed."""
 
     def __init__(self, place: int, error: ZooKeeperError) -> None:
         super().__init__(f"operation {place + 1} of a multi: {error!r}")
         self.place = place
-        """Which one failed, counted from 0."""
+        """The position of the failed write, from 0."""
         self.error = error
 
     def raise_unless(self, *expected: type[ZooKeeperError]) -> None:
@@ -36,17 +35,14 @@ class MultiFailed(Exception):  # noqa: N818  (it says what happened to the multi
 
 
 def create(
-    path: str,
-    data: bytes = b"",
-    flag: CreateFlag = CreateFlag.PERSISTENT,
-    acl: tuple[Acl, ...] = OPEN_ACL,
+    path: str, data: bytes = b"", flag: CreateFlag = CreateFlag.PERSISTENT
 ) -> MultiOperation:
-    """Create a znode; answers with its path only, for so ZooKeeper answers here."""
-    return MultiOperation(OpCode.CREATE, CreateRequest(path, data, acl, flag))
+    """Create a znode. The reply has only its path, as in ZooKeeper."""
+    return MultiOperation(OpCode.CREATE, CreateRequest(path, data, OPEN_ACL, flag))
 
 
 def set_data(path: str, data: bytes, version: int = -1) -> MultiOperation:
-    """Replace the data of a znode, if it has this version; answers with its Stat."""
+    """Replace the data of a znode if it has this version. The reply has its Stat."""
     return MultiOperation(OpCode.SET_DATA, SetDataRequest(path, data, version))
 
 
@@ -56,14 +52,14 @@ def delete(path: str, version: int = -1) -> MultiOperation:
 
 
 def check(path: str, version: int = -1) -> MultiOperation:
-    """Demand that a znode is there, and has this version."""
+    """Require that a znode exists and has this version."""
     return MultiOperation(OpCode.CHECK, CheckRequest(path, version))
 
 
 async def commit(
     calls: Calls, *operations: MultiOperation, session: Session | None = None
 ) -> tuple[MultiResult, ...]:
-    """Carry it out. Raise MultiFailed when it was not, ReplyLost when nobody knows."""
+    """Apply all writes or none. Raise MultiFailed if none, ReplyLost if the outcome is unknown."""
     request = MultiRequest(operations)
     reply: MultiReply = await calls.write(OpCode.MULTI, request, session)
     for place, result in enumerate(reply.results):

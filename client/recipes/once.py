@@ -1,20 +1,20 @@
-"""Writes that are carried out exactly once, whatever becomes of their replies.
+"""Writes that are applied exactly once, even if their replies are lost.
 
-Znodes: `FOLDER/op-MARKER`, a mark, where the folder is a znode of the recipe.
+Each operation creates a mark, `FOLDER/op-MARKER`. The folder is a znode of the recipe.
 
-1. A mark is made in the same multi as the writes of its operation. So it is there when they were
-   carried out, and not there when they were not.
-2. All attempts of one operation make the same mark. So at most one of them is carried out, even
-   if an attempt that was given up arrives late.
-3. A mark goes when its operation knows its outcome, never before.
-4. When the mark is not there, the folder must be the one that was there before: whoever deletes a
-   folder deletes the answer, and the outcome is unknown.
+1. The mark is created in the same multi as the operation's writes. It exists exactly if they were
+   applied.
+2. All attempts of an operation create the same mark. At most one of them is applied, even if an
+   abandoned attempt arrives late.
+3. The client deletes the mark once it knows the outcome, never before.
+4. A missing mark proves failure only if the folder is still the same znode. If somebody has deleted
+   the folder, the outcome is unknown.
 
-Limits: an operation costs two writes, the second of which nobody waits for. A client that dies
-between the two leaves its mark. Once there are a hundred, one that is an hour old is written again,
-and goes when that is an hour ago. Both hours are by the servers' clock: where it has jumped ahead,
-one of them has really passed. So an operation that has been in doubt for half an hour is told that
-the outcome is unknown, rather than that it was not carried out.
+Limits: an operation costs two writes; the caller does not wait for the second. A client that dies
+between them leaves its mark. Once a folder has 100 children, a mark that is an hour old is
+rewritten, and it is deleted an hour after that. Both hours are by the servers' clock: even if that
+jumps ahead, one of them has really passed. An operation that has been in doubt for half an hour
+therefore raises OutcomeUnknown, and does not trust a missing mark.
 """
 
 import uuid
@@ -35,31 +35,29 @@ from coord.wire.numbers import OpCode
 from coord.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
 
 PREFIX = "op-"
-"""What the names of marks begin with."""
+"""The prefix of a mark's name."""
 
 MARKS_MAX = 100
-"""As many children may a folder have before anybody looks for old marks among them."""
+"""A folder with this many children is searched for old marks."""
 
 MARK_SECONDS_MAX = 3600.0
-"""A mark that was not written for longer belongs to nobody any longer."""
+"""A mark that was not written for longer counts as abandoned."""
 
 
 class NotDone(Exception):  # noqa: N818  (it says what became of the operation)
-    """An attempt was certainly not carried out: its reply was lost, and there is no mark."""
+    """An attempt was certainly not applied: its reply was lost, and there is no mark."""
 
 
 @frozen
 class Done:
-    """An operation that was carried out."""
+    """An operation that was applied."""
 
     note: bytes
-    """What the attempt that was carried out said of itself."""
-    zxid: int
-    """Its zxid; 0 when nothing told, for there was no set among the writes."""
+    """The note of the attempt that was applied."""
     time_ms: int
-    """When that was, by the servers' clock; 0 when nothing told."""
+    """Its time by the servers' clock; 0 if unknown, because none of the writes was a set."""
     results: tuple[MultiResult, ...] = ()
-    """What the writes answered; () when the reply was lost and the mark told."""
+    """The results of the writes; () when the reply was lost."""
 
 
 @define(eq=False)
@@ -67,13 +65,11 @@ class Operation:
     """One operation, in as many attempts as it takes."""
 
     calls: Calls
-    """The requests of the client."""
     folder: str
-    """The parent of the mark; a znode that is there already."""
+    """The parent of the mark. It must exist."""
     name: str
-    """What the operation is called in errors, as "add"."""
+    """The operation's name in errors, such as "add"."""
     marker: str = attrs.field(factory=lambda: uuid.uuid4().hex, init=False)
-    """What only this operation is called."""
     _began: float = attrs.field(init=False)
 
     @_began.default
@@ -86,24 +82,25 @@ class Operation:
         return f"{self.folder}/{PREFIX}{self.marker}"
 
     async def attempt(self, *operations: MultiOperation, note: bytes = b"") -> Done:
-        """Carry the writes out, unless an attempt before this one turns out to have done so.
+        """Apply the writes, unless an earlier attempt turns out to have done so.
 
-        Raise MultiFailed when one of them failed; its place is -1 when it was the mark. Raise
-        NotDone when the attempt got lost on its way: then read again what it rests on and make
-        another. Raise OutcomeUnknown when nothing can tell.
+        Raise MultiFailed when a write failed; its place is -1 for the mark. Raise NotDone when the
+        attempt was lost on its way: the caller should read again and retry. Raise OutcomeUnknown
+        when the outcome cannot be found out.
         """
         try:
             done = await self._attempt(operations, note)
         except (NotDone, MultiFailed):
             raise
         except BaseException:
-            self._drop()  # where nobody knows or wants to know, the mark is of no use either
+            self._drop()  # nobody will read the mark any more
             raise
         self._drop()
         return done
 
     async def _attempt(self, operations: tuple[MultiOperation, ...], note: bytes) -> Done:
-        # The mark comes first: whatever an attempt before has changed, this shows that it has.
+        # The mark comes first. If an earlier attempt was applied, the multi fails at the mark, and
+        # not at a version that the attempt has changed.
         try:
             _, *results = await multi.commit(self.calls, multi.create(self.mark, note), *operations)
         except ReplyLost as lost:
@@ -114,9 +111,8 @@ class Operation:
             return await self._read()
         for result in results:
             if isinstance(result.reply, SetDataReply):
-                stat = result.reply.stat
-                return Done(note, stat.mzxid, stat.mtime, tuple(results))
-        return Done(note, 0, 0, tuple(results))
+                return Done(note, result.reply.stat.mtime, tuple(results))
+        return Done(note, 0, tuple(results))
 
     async def _look(self, lost: ReplyLost) -> Done:
         own = self.calls.user_path(self.folder)
@@ -133,20 +129,20 @@ class Operation:
 
     async def _read(self) -> Done:
         found = await self.calls.get(self.mark)
-        return Done(found.data, found.stat.czxid, found.stat.ctime_ms)
+        return Done(found.data, found.stat.ctime_ms)
 
     def _drop(self) -> None:
-        """Delete the mark behind whatever was sent before, and do not wait for it."""
+        """Send the mark's delete behind all earlier requests, and do not wait for the reply."""
         self.calls.loop.post(OpCode.DELETE, DeleteRequest(self.mark, -1))
 
 
 async def sweep(calls: Calls, folder: Stat, path: str, now_ms: int) -> None:
-    """Delete the marks that were left behind, if there are too many children in a folder.
+    """Rewrite or delete abandoned marks, if a folder has MARKS_MAX children or more.
 
-    Each is written once more before: see the limits above.
+    It ignores errors and does not wait for a connection, since the next operation sweeps again.
 
-    What hinders it is no error: whoever comes next sweeps again. Nor does it wait for a connection.
-    folder: its Stat. now_ms: the servers' time, as a Stat of something new tells it.
+    folder: the Stat of `path`.
+    now_ms: the servers' time, taken from a fresh Stat.
     """
     if folder.num_children < MARKS_MAX:
         return

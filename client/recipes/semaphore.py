@@ -1,20 +1,18 @@
-"""A semaphore: as many hold a permit at once as its limit says.
+"""Semaphores: at most `limit` clients hold a permit at once.
 
-Those who want a permit go through a door, a fair lock, one by one. Who is in the door waits until
-there are fewer permits than the limit allows, creates its own and leaves the door. So one client at
-a time watches the permits, whatever the number of those that wait; a permit that becomes free is
-taken at once; and a limit that was lowered holds as soon as enough permits have come back.
+Clients pass one by one through a fair lock, the door. The client in the door waits until there are
+fewer permits than the limit, creates its own, and leaves the door. So only one client watches the
+permits, however many wait. It takes a free permit at once, and respects a lowered limit.
 
-A permit is created in one transaction with two checks: of the znode that stands in the door, as who
-has lost its place there, with its session or by somebody's hand, creates none; and of the limit, as
-it counts from the moment when it is set.
+The transaction that creates a permit has two checks. It checks the client's znode in the door, so a
+client that has lost its place creates no permit. And it checks the version of the limit, so a new
+limit counts from the moment when it is set.
 
-kazoo counts the children of the path. There it finds the parents of the door and of the permits,
-and one more znode for each permit, its alias: never less than there are permits. So it lets nobody
-in beside ours beyond the limit. We do not count its permits, but refuse to go on while there are
-any, or somebody waits for one. One of ours may be past that look, in the door; for that one there
-is room, as kazoo has counted more than there are.
-Curator counts elsewhere, so it is refused, too, but not kept out.
+kazoo counts the children of the semaphore's path. It finds the parents of the door and of the
+permits, and an alias for each permit. It therefore counts too many, and never exceeds the limit
+beside our permits. We do not count kazoo's permits: we raise ValueError while kazoo holds or waits
+for one. One client of ours may be past that check already; kazoo's overcount leaves room for it. We
+refuse to run beside Curator too, but Curator counts elsewhere and is not kept out.
 """
 
 from contextlib import suppress
@@ -40,23 +38,21 @@ from coord.wire.requests import CheckRequest, CreateRequest, SetDataRequest
 
 @frozen
 class Semaphore(Acquirer):
-    """The permits of one semaphore, and the door before them."""
+    """Takes permits of one semaphore."""
 
     door: Queue
-    """The lock of those who want a permit."""
     permits: str
     """The parent of the permits."""
     layout: SemaphoreLayout
-    """The names of the permits."""
     limit_path: str | None
-    """The znode with the limit; None where every client is told it."""
+    """The znode with the limit; None if each client passes its own."""
     limit: int | None
-    """The limit to write where there is none yet; None: somebody else has written it."""
+    """The limit to write if the znode has none yet; None: it must have one."""
 
     async def acquire(self, *, wait: bool) -> Place:
         """Pass the door and take a permit."""
         if not wait:
-            await self._look()
+            await self._refuse_if_full()
         while True:
             entry = await self.door.acquire(wait=wait)
             try:
@@ -70,7 +66,7 @@ class Semaphore(Acquirer):
         """Wait in the door until there is room, and take a permit."""
         session = entry.session
         with WatchSet(self.calls.watches) as watched:
-            while (version := await self._room(session, watched)) is None:
+            while (version := await self._version_with_room(session, watched)) is None:
                 if not wait:
                     raise self._would_block()
                 await watched.wait()
@@ -83,20 +79,23 @@ class Semaphore(Acquirer):
             await self.door.release(entry)  # this takes time, so it must precede the proof
         return place
 
-    async def _look(self) -> None:
+    async def _refuse_if_full(self) -> None:
         """Raise WouldBlock when no permit is free, or somebody waits for one already."""
         session = await self.calls.loop.attached()
-        with suppress(SessionExpired):  # who comes to the door then finds out
-            if await self.door.contenders(session) or await self._room(session, None) is None:
+        with suppress(SessionExpired):  # the door meets the same error, and starts over
+            if (
+                await self.door.contenders(session)
+                or await self._version_with_room(session, None) is None
+            ):
                 raise self._would_block()
 
     def _would_block(self) -> trio.WouldBlock:
         path = self.limit_path or self.permits
         return trio.WouldBlock(f"{self.calls.user_path(path)} has no permit left")
 
-    async def _room(self, session: Session, watched: WatchSet | None) -> int | None:
-        """Return the version of the znode whose limit leaves room for a permit; None: none does."""
-        await self._refuse_company(session)
+    async def _version_with_room(self, session: Session, watched: WatchSet | None) -> int | None:
+        """If the limit leaves room for a permit, return the version of its znode; else None."""
+        await self._refuse_other_libraries(session)
         watch = watched is not None
         if watched is not None:
             watched.expect(self.permits, WatcherType.CHILDREN)
@@ -105,7 +104,7 @@ class Semaphore(Acquirer):
         limit, version = await self._limit(session, watch=watch)
         return version if await self._count(session, watch=watch) < limit else None
 
-    async def _refuse_company(self, session: Session) -> None:
+    async def _refuse_other_libraries(self, session: Session) -> None:
         """Raise ValueError while another library has permits of its own here."""
         if self.layout.alias is None or self.limit_path is None:
             return
@@ -132,7 +131,7 @@ class Semaphore(Acquirer):
                 return len(names)
 
     async def _limit(self, session: Session, *, watch: bool) -> tuple[int, int]:
-        """Return the limit, after it was written where there was none; and its znode's version."""
+        """Return the limit and the version of its znode. Write the limit if there is none."""
         path = self.limit_path
         if path is None:
             assert self.limit is not None
@@ -147,13 +146,13 @@ class Semaphore(Acquirer):
                 return int(znode.data), znode.stat.version
             if self.limit is None:
                 raise ValueError(f"{path} has no limit yet: its data is {znode.data!r}")
-            if znode.data:  # somebody keeps something else there: as kazoo, leave it
+            if znode.data:  # foreign data: leave them, as kazoo does
                 return self.limit, znode.stat.version
             try:
                 request = SetDataRequest(path, b"%d" % self.limit, znode.stat.version)
                 await self.calls.write(OpCode.SET_DATA, request, session)
             except (BadVersion, ReplyLost):
-                continue  # what stands there now will be read
+                continue  # read it again
 
     async def _take(self, place: Place, entry: Place, version: int) -> None:
         loop, watches = self.calls.loop, self.calls.watches

@@ -1,15 +1,16 @@
-"""The znodes that go-zookeeper's Lock leaves behind in a queue of our own layout.
+"""Deletes strays: the znodes that go-zookeeper's Lock leaves behind in a queue of our layout.
 
-That Lock creates its znode, lists the queue, and returns an error if it cannot parse every name
-there, as it cannot ours. Its znode, a stray, stays until the session ends and holds up everybody.
-The Lock never looks for its own znode: if that is deleted, a late listing lets it in unseen.
+That Lock creates its znode, lists the queue, and returns an error because it cannot parse our
+names. Its znode stays until its session ends, and blocks everybody. The Lock never checks its own
+znode: if we just deleted that, a late listing could let the Lock in unseen.
 
-So strays are deleted only behind a guard: a persistent child that Go cannot parse either. A
-contender creates the guard while its own znode is there, so from its coming on every listing of
-Go's fails. The first of the queue may hold the lock already. No later znode of Go's ever will, and
-the guard records that number for all who come after.
+So we delete strays only behind a guard znode: a persistent child that Go cannot parse either. A
+contender creates the guard while its own znode exists, so every listing by Go fails from the
+contender's arrival on. The first znode in the queue may hold the lock already. No later znode of
+Go's ever will, and the guard records that number for later contenders.
 
-The guard goes `QUIET_MS` after the last Go program whose znode was deleted had reason to list.
+The guard is deleted `QUIET_MS` after the last moment at which a Go program whose znode was deleted
+could be woken to list the queue.
 """
 
 from contextlib import suppress
@@ -38,40 +39,40 @@ else:
     json = LazyModule("json")
 
 GUARD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
-"""Go's error shows it, from its last dash on. With a letter first, Curator sorts it last."""
+"""Go's error message quotes this name. It begins with a letter, so Curator sorts it last."""
 
 QUIET_MS = 600_000
-"""A Go program that stands still for so long has lost its session, and with it any lock."""
+"""A Go program that is suspended for this long has lost its session, and with it any lock."""
 
 PAUSE_SECONDS = 0.1
-"""A holder looks at a queue that changes no more often than this."""
+"""A holder lists a changing queue at most this often."""
 
 SHORT_HOLD_SECONDS = 1.0
-"""A holder begins to watch its heir after so long, so that a shorter hold costs no request."""
+"""A holder begins to watch its heir after this long, so that a shorter hold costs no request."""
 
 AT_ONCE = 500
-"""Strays that one transaction deletes."""
+"""The most strays that one transaction deletes."""
 
 SESSIONS_MAX = 32
-"""Sessions of Go programs that a guard remembers."""
+"""The most sessions of Go programs that a guard remembers."""
 
 _log = LibraryLog("recipes.strays")
 
 
 def may_hold(queue: list[Contender], names: list[str]) -> list[Contender]:
-    """Return the contenders without those that a contender of ours may find to be strays."""
+    """Return the contenders without those that may turn out to be strays."""
     spared = 0 if GUARD in names else 1
     return queue[:spared] + [each for each in queue[spared:] if not may_be_go(each.name)]
 
 
 @frozen
 class GoGuard:
-    """What the guard's znode holds."""
+    """The data of the guard znode."""
 
     first: int = attrs.field(converter=int)
     """No znode of Go's with this number, or a higher one, holds the lock."""
     sessions: tuple[int, ...] = attrs.field(default=(), converter=tuple[int, ...])
-    """The latest that are known to be Go's."""
+    """The latest sessions that are known to be Go's."""
     is_quiet: bool = False
     """False while a Go program whose znode was deleted may wait for one that is still there."""
 
@@ -83,18 +84,18 @@ class GoGuard:
 
 @define(eq=False)
 class Sweeping(Leftover):
-    """A contender's znode, beside which strays are deleted whenever it lists the queue."""
+    """A contender that deletes strays whenever it lists the queue."""
 
     layout: Layout = attrs.field(kw_only=True)
     changes: Waiter = attrs.field(kw_only=True)
-    """Tells of changes in the queue, so that an uncontended lock needs no second look."""
+    """Signals changes in the queue, so that an uncontended lock needs no second listing."""
     _is_swept: bool = attrs.field(default=False, init=False)
-    """Whether the latest look came to its end."""
+    """Whether the latest `look` ran to its end."""
     _heir: str | None = attrs.field(default=None, init=False)
-    """The next contender that sweeps: while it is there, new strays are left to it."""
+    """The next contender that sweeps. While it exists, new strays are left to it."""
 
     async def look(self, calls: Calls) -> tuple[list[str], list[Contender]]:
-        """Return the names in the queue, and the contenders in order but for deleted strays."""
+        """List and sweep the queue; return all names, and the remaining contenders in order."""
         self._is_swept, self._heir = False, None
         while True:
             self.changes.lower_flag()
@@ -124,7 +125,7 @@ class Sweeping(Leftover):
                 return names, queue
 
     async def patrol(self, calls: Calls, scope: trio.CancelScope) -> None:
-        """Delete strays while the lock is held, for a holder that is killed takes none along."""
+        """Delete strays while the lock is held: a holder that is killed cannot do it at release."""
         with scope, suppress(ClientClosed, ZooKeeperError):
             while True:
                 if (heir := self._heir) is None:
@@ -139,7 +140,7 @@ class Sweeping(Leftover):
                 await trio.sleep(PAUSE_SECONDS)
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; NoNode when it is not there."""
+        """Delete it; raise NoNode when it is missing."""
         try:
             self.path = self.path or await self.find(calls)
             if self.path is None:
@@ -151,7 +152,7 @@ class Sweeping(Leftover):
                     await multi.commit(calls, *deletes, check, session=self.session)
                     return
             if self._heir is not None or self.changes.is_raised or not self._is_swept:
-                with suppress(ZooKeeperError):  # our own must go, whatever becomes of the strays
+                with suppress(ZooKeeperError):  # our znode must go even if the sweep fails
                     await self.look(calls)
             await Leftover.take_away(self, calls)
         finally:
@@ -161,16 +162,16 @@ class Sweeping(Leftover):
     async def _sweep(self, calls: Calls, names: list[str], queue: list[Contender]) -> list[str]:
         """Delete up to `AT_ONCE` strays and return them; create, renew or delete the guard."""
         if queue[0].number < 0:
-            return []  # ZooKeeper has run out of numbers: they tell no order
+            return []  # ZooKeeper has run out of numbers, so the order is unknown
         path = self._path(GUARD)
         found = await calls.get(path, session=self.session) if GUARD in names else None
         guard = GoGuard(queue[0].number + 1)
         if found is not None:
-            with suppress(ValueError, TypeError):  # somebody has written something else there
+            with suppress(ValueError, TypeError):  # foreign data
                 guard = GoGuard(**json.loads(found.data))
         head = LOCKS["zk"].contenders(names)[0].name
         guard, strays = await self._strays(calls, queue, guard, head)
-        strays = strays[-AT_ONCE:]  # the last ones first, for the head may be one
+        strays = strays[-AT_ONCE:]  # from the end, because the head may be a stray
         first = next(each.name for each in queue if each.name not in strays)
         is_first = self._path(first) == self.path
         if not strays and (found is None or not is_first):
@@ -198,11 +199,12 @@ class Sweeping(Leftover):
     async def _strays(
         self, calls: Calls, queue: list[Contender], guard: GoGuard, head: str
     ) -> tuple[GoGuard, list[str]]:
-        """Return the guard with what is learnt here, and the strays in order.
+        """Return the updated guard, and the strays in order.
 
-        Released clients with the layout "zk" pass the guard, and some names may be theirs or Go's.
-        Behind `head`, the first that those clients see, none of them holds, and one that loses its
-        znode joins again. The head itself is a stray only if its name or its session is Go's.
+        Released clients with the layout "zk" ignore the guard, and some names may be theirs or
+        Go's. `head` is the first contender that those clients see. None of them holds the lock
+        behind it, and they rejoin if their znode is deleted. The head itself is a stray only if its
+        name or its session is Go's.
         """
         late = [each.name for each in queue if each.number >= guard.first and may_be_go(each.name)]
         sure = next(filter(is_surely_go, reversed(late)), None)
@@ -215,7 +217,7 @@ class Sweeping(Leftover):
         return guard, late
 
     async def _commit(self, calls: Calls, *operations: MultiOperation) -> None:
-        """Carry these out if our znodes, at which Go fails, are still there."""
+        """Apply the writes only if our znodes, which make Go fail, still exist."""
         checks = map(multi.check, (self.path or "", *self.aliases))
         try:
             await multi.commit(calls, *checks, *operations, session=self.session)

@@ -1,17 +1,16 @@
-"""A value that many change, each change exactly once; and a number that many count.
+"""A shared value and a shared counter. Each change is applied exactly once.
 
-Znodes: `PATH` holds the value, `PATH/op-MARKER` marks a change of which nobody knows yet whether
-it was carried out: see `client.recipes.once`. A counter's value is a whole number in decimal
-digits, and 0 while there is none; kazoo's Counter uses the same `PATH`, without marks.
+`PATH` holds the value. `PATH/op-MARKER` marks a change whose outcome is not known yet: see `once`.
+A counter's value is an integer in decimal digits, or 0 while it is empty. kazoo's Counter uses the
+same `PATH`, without marks.
 
-Rules:
-1. A change replaces the data of one version: between reading and writing nobody has come.
-2. A change is counted once, also when its reply was lost: its mark tells.
-3. Changes by one client to one value take turns, so that they do not get in each other's way.
+1. A change is conditional on the version that it read.
+2. If the reply is lost, the mark shows whether the change was applied.
+3. One client's changes to one value take turns, so that they do not conflict.
 
-Limits: under contention a change is repeated until it is the first, so the cost grows with the
-number of clients that change the same value at once: a few hundred changes in a second. Who deletes
-the znode while a change is in doubt makes it an OutcomeUnknown.
+Limits: a change that meets a conflict is retried, so its cost grows with the number of clients that
+change the value at once: expect a few hundred changes per second. If the znode is deleted while a
+change is in doubt, the change raises OutcomeUnknown.
 """
 
 from collections.abc import Callable
@@ -28,16 +27,16 @@ from coord.wire.errors import BadVersion, NoNode
 
 
 class Value:
-    """Some bytes in a znode; b"" while there is none.
+    """Bytes in a znode; b"" while the znode is missing.
 
         cursor = zk.value("/jobs/cursor")
         await cursor.update(lambda data: data + b".")
         if await cursor.compare_and_set(b"3", b"4"):
             ...
 
-    Every method waits while there is no connection. Changes raise OutcomeUnknown when not even the
-    mark can tell, NoAuth and the like as the servers do, and with a `guard` NoNode when what it
-    guards is not held any more.
+    Every method waits while there is no connection, and raises the servers' errors, such as NoAuth.
+    A change raises OutcomeUnknown when its outcome cannot be found out, and NoNode when the hold of
+    its `guard` has ended.
     """
 
     def __init__(self, calls: Calls, path: str, lines: Lines) -> None:
@@ -46,7 +45,7 @@ class Value:
         self._lines = lines
 
     async def get(self) -> bytes:
-        """Return the value as this client's server knows it; `zk.sync()` before makes it fresh."""
+        """Return the value that this client's server has. Call `zk.sync()` first for the latest."""
         try:
             return (await self._calls.get(self._path)).data
         except NoNode:
@@ -81,11 +80,11 @@ class Value:
     async def update(
         self, change: Callable[[bytes], bytes], *, guard: Guard | None = None
     ) -> bytes:
-        """Replace the value by what a function makes of it; return the new one.
+        """Replace the value by the result of a function; return the new value.
 
-        The function is called again whenever somebody else was faster, so it must do nothing else.
+        The function is called again after each conflict, so it must have no side effects.
 
-        change: makes the new value of the old one.
+        change: takes the old value and returns the new one.
         guard: what `held.guard()` returns: nothing is written unless that is held.
         """
         after = await self._change("update", change, guard)
@@ -96,10 +95,10 @@ class Value:
     async def _change(
         self, name: str, change: Callable[[bytes], bytes | None], guard: Guard | None
     ) -> bytes | None:
-        """Return the new value; None when the change wants none."""
+        """Apply a change and return the new value; None if the function returned None."""
         operation = once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
-        attempts: list[bytes] = []  # what each would write: one more only when one was lost
+        attempts: list[bytes] = []  # the data of each attempt that may have been applied
         turn = await self._lines.take(f"{self._path} for a change", alone=True, wait=True)
         try:
             while True:
@@ -118,8 +117,7 @@ class Value:
                 except MultiFailed as failed:
                     if 0 <= failed.place < len(guards):
                         raise failed.error from None
-                    if not isinstance(failed.error, BadVersion | NoNode):
-                        raise failed.error from None
+                    failed.raise_unless(BadVersion, NoNode)
                     attempts.pop()
                     continue
                 await once.sweep(self._calls, znode.stat, self._path, done.time_ms)
@@ -136,11 +134,11 @@ class Value:
 
 
 class Counter:
-    """A whole number in a znode.
+    """An integer in a znode.
 
         served = await zk.counter("/served").add(1)
 
-    Raises ValueError, and changes nothing, when the znode holds something else than a number.
+    Raises ValueError, and changes nothing, when the znode holds anything but an integer.
     """
 
     def __init__(self, value: Value, path: str) -> None:
@@ -148,17 +146,21 @@ class Counter:
         self._path = path
 
     async def get(self) -> int:
-        """Return the number as this client's server knows it; `zk.sync()` before makes it fresh."""
+        """Return the number at this client's server. Call `zk.sync()` first for the latest."""
         return self._number(await self._value.get())
 
     async def add(self, amount: int = 1, *, guard: Guard | None = None) -> int:
-        """Add to the number, once, and return what it is then. The amount may be negative.
+        """Add an amount exactly once, and return the new number. The amount may be negative.
 
-        Raises OutcomeUnknown when the znode was deleted while a reply was lost; NoNode when the
-        guard holds no longer.
+        Raises OutcomeUnknown when the znode was deleted while a reply was lost, and NoNode when the
+        hold of the `guard` has ended.
         """
         refuse_fraction("amount", amount)
-        return await self._change(lambda number: number + amount, guard)
+
+        def added(data: bytes) -> bytes:
+            return b"%d" % (self._number(data) + amount)
+
+        return int(await self._value.update(added, guard=guard))
 
     async def set(self, number: int, *, guard: Guard | None = None) -> None:
         """Replace the number, whatever it is.
@@ -172,12 +174,6 @@ class Counter:
         """
         refuse_fraction("number", number)
         await self._value.set(b"%d" % number, guard=guard)
-
-    async def _change(self, change: Callable[[int], int], guard: Guard | None) -> int:
-        def write(data: bytes) -> bytes:
-            return b"%d" % change(self._number(data))
-
-        return int(await self._value.update(write, guard=guard))
 
     def _number(self, data: bytes) -> int:
         try:

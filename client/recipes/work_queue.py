@@ -1,31 +1,30 @@
-"""A queue of work: entries that are put once, and claimed by one worker at a time.
+"""A work queue: each entry is put once, and claimed by one worker at a time.
 
-Znodes below the queue's own:
-    entries/BUCKET/ID-NUMBER   an entry; its version counts how often it was claimed
-    taken/ID-NUMBER            a claim, ephemeral; its data is the claim's marker
-    dead/BUCKET/ID-NUMBER      an entry that was claimed too often without being finished
-    marks/op-MARKER            a put, or an end of an entry with other writes, whose outcome is not
-                               known yet: see `client.recipes.once`
+The children of the queue's znode:
+    entries/BUCKET/ID-NUMBER   an entry; its version counts its claims
+    taken/ID-NUMBER            a claim; ephemeral, with the claim's marker as data
+    dead/BUCKET/ID-NUMBER      an entry that was claimed too often and never finished
+    marks/op-MARKER            a put or a `finish` whose outcome is not known yet: see `once`
 
-Rules:
-1. A bucket takes BUCKET_ENTRIES entries and no more, so that the names in one always fit into a
-   packet; then the next one is made. The newest is never deleted, so their numbers grow.
-2. A claim is one multi: it makes `taken/...`, which only one can, and raises the entry's version.
-3. An entry goes in one multi with its claim, and only in the version that the claim gave it. So
-   who has lost a claim can neither finish the entry nor give up another's claim of it.
-4. A claim that is not finished goes with its block or its session, and the entry is there again.
-   An entry that was claimed as often as it may be is put with the dead instead of claimed again.
-5. kazoo gets nothing of ours for an entry. Its Queue takes the first child of the path, `dead`, and
-   fails to delete it, as there is always a bucket in it. Its LockingQueue takes the buckets for
-   entries, and each for one that somebody works on: `taken/BUCKET` is made before the bucket.
-   We refuse to go on where kazoo has entries of its own.
+1. A bucket takes BUCKET_ENTRIES entries, so that its names always fit into a packet. Then the next
+   bucket is created. The newest bucket is never deleted, so bucket numbers only grow.
+2. A claim is one multi. It creates `taken/...`, which only one worker can, and raises the entry's
+   version.
+3. One multi deletes an entry and its claim, conditional on the version that the claim gave the
+   entry. A worker that has lost its claim can therefore neither finish the entry nor delete another
+   worker's claim.
+4. An unfinished claim ends with its block or its session, and the entry is free again. An entry
+   that has used up its attempts moves to `dead`.
+5. kazoo never takes one of our znodes for an entry. Its Queue takes the first child, `dead`, and
+   cannot delete it, because `dead` always has a bucket. Its LockingQueue takes the buckets for
+   entries that are claimed, because `taken/BUCKET` is created before the bucket. We raise
+   ValueError if kazoo has entries of its own in the queue.
 
-Limits: this is no message broker. Everybody who waits for work is woken by each entry and each
-claim given back, and reads again: right for dozens of workers and hundreds of entries in a second,
-not for more. Oldest entries first, but only nearly so where many put or claim at once. An entry
-holds as much as a znode, less than a megabyte. At most some ten thousand claims at once, and as
-many buckets, of a thousand entries each. An entry may be worked on more than once, when a session
-is lost; who needs the work's effect exactly once writes it with `claim.finish()`.
+Limits: this is no message broker. Each put and each released claim wakes all waiting workers, which
+read again. That suits dozens of workers and hundreds of entries per second, not more. The oldest
+entry comes first, but only roughly when many clients put or claim at once. An entry holds less than
+a megabyte. There can be some ten thousand claims at once, and as many buckets. After a lost session
+an entry may be worked on twice; `claim.finish()` writes the result exactly once.
 """
 
 import random
@@ -70,17 +69,19 @@ from coord.wire.requests import CheckRequest, DeleteRequest, ErrorReply, SetData
 _log = LibraryLog("recipes.work_queue")
 
 
-def _tell_of_death(calls: Calls, name: str, bucket: "Bucket", attempts: int) -> None:
-    """Say that nobody will work on an entry any more, unless somebody looks after it."""
+def _warn_of_dead(calls: Calls, name: str, bucket: "Bucket", attempts: int) -> None:
+    """Warn that an entry is dead: no worker will claim it again."""
     where = calls.user_path(f"{bucket.dead}/{name}")
-    _log.warning("claimed %d times and never finished, so it is dead: %s", attempts, where)
+    _log.warning(
+        "an entry was claimed %d times and never finished, so it is dead: %s", attempts, where
+    )
 
 
-# Entries: where they are, how they are put.
+# Entries.
 
 
 SWEEP_EVERY = 100
-"""After so many puts of one client it looks for marks that others left."""
+"""A client sweeps abandoned marks once in this many puts."""
 
 
 @frozen
@@ -94,27 +95,26 @@ class Entry:
     id: str
     """What `put` returned."""
     data: bytes
-    """What was put."""
+    """The data that were put."""
 
 
 @frozen
 class Bucket:
-    """Where entries are, and where those of them go that are given up."""
+    """The znodes of one bucket."""
 
     path: str
-    """The znode of the bucket."""
+    """The parent of its entries."""
     dead: str
-    """The znode of its dead entries."""
+    """The parent of its dead entries."""
     taken: str
-    """The znode that keeps kazoo from taking it for an entry."""
+    """The znode that makes kazoo take the bucket for a claimed entry."""
 
 
 @frozen
 class QueuePaths:
-    """Where the parts of a queue are."""
+    """The paths of a queue's parts."""
 
     root: str
-    """The queue."""
 
     @property
     def entries(self) -> str:
@@ -137,7 +137,7 @@ class QueuePaths:
         return f"{self.root}/marks"
 
     def bucket(self, name: str) -> Bucket:
-        """Return a bucket."""
+        """Return the paths of a bucket."""
         return Bucket(f"{self.entries}/{name}", f"{self.dead}/{name}", f"{self.taken}/{name}")
 
     def refuse_kazoos(self, calls: Calls, names: list[str]) -> None:
@@ -147,13 +147,13 @@ class QueuePaths:
             raise ValueError(f"kazoo has entries in the queue {path}: take another path")
 
     async def ensure(self, calls: Calls) -> None:
-        """Make what is missing."""
+        """Create the parts that are missing."""
         for path in (self.entries, self.taken, self.bucket(f"{0:010d}").dead, self.marks):
             await calls.ensure(path)
 
 
 def by_age(name: str) -> tuple[int, str]:
-    """Sort entries of a bucket: the oldest first."""
+    """Return the key that sorts the entries of a bucket, the oldest first."""
     return int(name.rpartition("-")[2]), name
 
 
@@ -168,7 +168,7 @@ def creations(stat: Stat) -> int:
 
 
 class Entries:
-    """The entries of a queue: what puts them and counts them."""
+    """Puts, counts and lists the entries of a queue."""
 
     def __init__(self, calls: Calls, places: QueuePaths, bucket_entries: int) -> None:
         self._calls = calls
@@ -177,7 +177,7 @@ class Entries:
         self._puts = 0
 
     async def put(self, data: bytes, guard: Guard | None) -> str:
-        """Put an entry, once."""
+        """Put an entry exactly once; return its id."""
         operation = once.Operation(self._calls, self._places.marks, "put")
         guards = demanded(guard, self._calls)
         if self._puts % SWEEP_EVERY == 0:
@@ -200,7 +200,7 @@ class Entries:
                 return operation.marker
 
     async def size(self) -> int:
-        """Return the number of entries, claimed or not, dead ones left out."""
+        """Return the number of entries, claimed or not, without the dead ones."""
         size = 0
         for name in await self._buckets(self._places.entries):
             stat = await self._calls.exists(self._places.bucket(name).path)
@@ -208,7 +208,7 @@ class Entries:
         return size
 
     async def dead(self) -> list[Entry]:
-        """Return the entries that were given up, the oldest first."""
+        """Return the dead entries, the oldest first."""
         found = []
         for bucket in await self._buckets(self._places.dead):
             folder = self._places.bucket(bucket).dead
@@ -221,7 +221,7 @@ class Entries:
         return found
 
     async def _newest(self) -> Bucket:
-        """Return a bucket that takes another entry."""
+        """Return a bucket that has room for another entry."""
         while True:
             names = await self._buckets(self._places.entries)
             self._places.refuse_kazoos(self._calls, names)
@@ -250,8 +250,8 @@ class Entries:
             return []
 
     async def _sweep(self) -> None:
-        # The servers' time is that of something new; an ephemeral znode, as nobody looks after it.
-        with suppress(ZooKeeperError):  # it is the put that matters, and that tells what is wrong
+        # A new znode tells the servers' time. It is ephemeral in case its delete is lost.
+        with suppress(ZooKeeperError):  # the put itself reports what is wrong
             folder = await self._calls.exists(self._places.marks)
             if folder is None or folder.num_children < once.MARKS_MAX:
                 return
@@ -264,20 +264,20 @@ class Entries:
 
 async def delete_bucket(calls: Calls, bucket: Bucket) -> None:
     """Delete a bucket that is not the newest, if it is empty."""
-    with suppress(NoNode, NotEmpty, ReplyLost):  # there is somebody else to do it
+    with suppress(NoNode, NotEmpty, ReplyLost):  # a later worker tries again
         await calls.delete(bucket.path)
         await calls.delete(bucket.taken)
 
 
-# A claim: a hold, as a lock is.
+# Claims.
 
 
 @define(eq=False)
 class ClaimZnode(Leftover):
-    """The znode of a claim. It bears the name of the entry, so its data tells whose it is."""
+    """The znode of a claim. It is named after the entry, so only its data says whose it is."""
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; NoNode when it is not there."""
+        """Delete it; raise NoNode when it is missing or another worker's."""
         assert self.path is not None
         await calls.sync(self.session)
         if (await calls.get(self.path, session=self.session)).data != self.marker.encode():
@@ -287,14 +287,12 @@ class ClaimZnode(Leftover):
 
 @define(eq=False)
 class Claimed(Place):
-    """An entry that is claimed."""
+    """A claimed entry."""
 
     bucket: Bucket = attrs.field(kw_only=True)
-    """Where it is."""
     data: bytes = attrs.field(kw_only=True)
-    """What was put."""
     attempt: int = attrs.field(kw_only=True)
-    """How often it was claimed, this claim included; the version of the entry."""
+    """How often it was claimed, this claim included. This is the entry's version."""
 
     @property
     def entry(self) -> str:
@@ -303,7 +301,7 @@ class Claimed(Place):
 
     @property
     def deletes(self) -> tuple[MultiOperation, MultiOperation]:
-        """What makes an end of the entry and of the claim, if it is still this one."""
+        """The writes that delete the entry and the claim, unless it was claimed again."""
         return multi.delete(self.entry, self.attempt), multi.delete(self.path)
 
 
@@ -329,7 +327,7 @@ class Claim(Held):
 
     @property
     def data(self) -> bytes:
-        """What was put."""
+        """The data that were put."""
         return self._place.data
 
     @property
@@ -339,21 +337,21 @@ class Claim(Held):
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether the entry goes to the dead when this block fails."""
+        """Whether the entry becomes dead if this block fails."""
         return self.attempt >= self._source.attempts
 
     @property
     def is_finished(self) -> bool:
-        """Whether the entry has gone: then there is nothing left to lose."""
+        """Whether the entry is deleted. The claim can then no longer be lost."""
         return self._is_finished
 
     def _guard(self) -> Guard:
-        # The znode of the next claim will be called the same: the entry counts the claims.
+        # The next claim's znode has the same name, so check the entry's version too.
         entry = CheckRequest(self._place.entry, self.attempt)
         return attrs.evolve(super()._guard(), standing=Standing(OpCode.CHECK, entry))
 
     def lose(self, reason: str) -> None:
-        """End it, unless it is finished. For the client's own use."""
+        """Cancel the body, unless the entry is finished. For the client's own use."""
         if self._is_finished:
             return
         if self._is_finishing:
@@ -361,31 +359,30 @@ class Claim(Held):
         super().lose(reason)
 
     def finish(self) -> Transaction:
-        """Begin a transaction with which the entry goes: its writes and the end of the entry.
+        """Begin a transaction that also deletes the entry.
 
             async with queue.claim() as claim:
                 result = await work(claim.data)
                 async with claim.finish() as both:
                     both.create(f"/results/{claim.id}", result)
 
-        So the effect of the work is there exactly once. Raises LockLost when the claim was lost,
-        and what a transaction raises when one of its own writes fails; then the entry stays. The
-        results are [] when the reply was lost and only the outcome could be found out. Raises
-        OutcomeUnknown when not even that could.
+        The result of the work is thus written exactly once. Raises LockLost when the claim was
+        lost. If one of the writes fails, its error is raised and the entry stays. After a lost
+        reply the results are []; OutcomeUnknown is raised if not even the outcome can be found out.
         """
         self._demand_block()
         calls = _Finishing(self._calls.loop, self._calls.watches, claim=self)
         return Transaction(calls, self._source.full)
 
     async def settle(self, *writes: MultiOperation) -> tuple[MultiResult, ...]:
-        """Let the entry go together with some writes. For the client's own use.
+        """Delete the entry, together with some writes. For the client's own use.
 
         Raise LockLost when the claim is lost, MultiFailed when one of the writes failed.
         """
         if self._is_finished:
             raise RuntimeError(f"the entry {self.id} is finished already")
         self._is_finishing = True
-        self._watching.cancel()  # from now on the znode goes by our own hand
+        self._watching.cancel()  # we delete the znode ourselves now
         try:
             results = await (self._end_with(writes) if writes else self._end())
         except BaseException as error:
@@ -399,7 +396,7 @@ class Claim(Held):
         return results
 
     async def _end(self) -> tuple[MultiResult, ...]:
-        """Let the entry go. After a lost reply it is enough that it has gone with the claim."""
+        """Delete the entry. After a lost reply it is enough that entry and claim are gone."""
         claimed, session = self._place, self.session
         while True:
             try:
@@ -411,11 +408,13 @@ class Claim(Held):
                 if await self._calls.exists(claimed.entry, session=session) is not None:
                     raise self._error("its znode was deleted") from None
             except MultiFailed as failed:
-                raise self._error(f"it is another's now: {failed.error!r}") from None
+                raise self._error(
+                    f"another worker has claimed the entry: {failed.error!r}"
+                ) from None
             return ()
 
     async def _end_with(self, writes: tuple[MultiOperation, ...]) -> tuple[MultiResult, ...]:
-        """Let the entry go with some writes. Another may have let it go: a mark tells who did."""
+        """Delete the entry with some writes. After a lost reply, a mark shows whether we did."""
         finish = once.Operation(self._calls, self._source.places.marks, "finish")
         own = self._place.deletes
         while True:
@@ -430,26 +429,27 @@ class Claim(Held):
                 if failed.place < 0:
                     raise failed.error from None
                 if failed.place < len(own):
-                    raise self._error(f"it is another's now: {failed.error!r}") from None
+                    raise self._error(
+                        f"another worker has claimed the entry: {failed.error!r}"
+                    ) from None
                 raise MultiFailed(failed.place - len(own), failed.error) from None
             return done.results[len(own) :]
 
     async def _fail(self) -> None:
-        """Put the entry with the dead, if this was its last attempt; else it is given back."""
+        """Move the entry to `dead` if this was its last attempt."""
         if self.is_last_attempt and not self._is_finished:
             claimed = self._place
             await self._calls.ensure(claimed.bucket.dead)
             with suppress(MultiFailed):
                 await self.settle(multi.create(f"{claimed.bucket.dead}/{claimed.name}", self.data))
-                _tell_of_death(self._calls, claimed.name, claimed.bucket, self.attempt)
+                _warn_of_dead(self._calls, claimed.name, claimed.bucket, self.attempt)
 
 
 @frozen
 class _Finishing(Calls):
-    """The requests of a transaction with which an entry goes."""
+    """Sends a transaction together with the delete of a claimed entry."""
 
     claim: Claim = attrs.field(kw_only=True)
-    """The claim of the entry."""
 
     async def write(
         self,
@@ -458,7 +458,7 @@ class _Finishing(Calls):
         session: Session | None = None,  # noqa: ARG002  (that of the claim)
         decode: Decode | None = None,  # noqa: ARG002  (a transaction takes the record)
     ) -> Any:
-        """Send the writes together with the end of the entry."""
+        """Send the writes, and answer as a server would without the deletes."""
         assert opcode == OpCode.MULTI
         self.claim._demand_block()  # noqa: SLF001
         operations: MultiRequest = request
@@ -474,7 +474,7 @@ class _Finishing(Calls):
 
 
 TRIES_MAX = 8
-"""Entries that somebody tries in vain, since others were faster, before it looks again."""
+"""A worker lists a bucket again after it has lost the race for this many entries."""
 
 
 @frozen
@@ -512,12 +512,12 @@ class Claims(Acquirer):
                 await watched.wait()
 
     async def _look(self, session: Session, watched: WatchSet) -> Claimed | None:
-        """Claim an entry, or return None where all are taken that are there."""
+        """Claim an entry; return None if all entries are taken."""
         while True:
             watched.begin()
             try:
                 parts = await self._children(self.places.root, session, watched)
-                self.places.refuse_kazoos(self.calls, parts)  # before anything is made beside them
+                self.places.refuse_kazoos(self.calls, parts)  # before we create anything there
                 buckets = sorted(await self._children(self.places.entries, session, watched))
                 self.places.refuse_kazoos(self.calls, buckets)
                 taken = set(await self._children(self.places.taken, session, watched))
@@ -546,10 +546,7 @@ class Claims(Acquirer):
         return (await self.calls.children(path, watch=True, session=session))[0]
 
     async def _claim_one(self, session: Session, bucket: Bucket, free: list[str]) -> Claimed | None:
-        """Claim the oldest; where somebody was faster, another one by chance.
-
-        What was tried is taken out of `free`.
-        """
+        """Claim the oldest entry, or a random one after a lost race. Shortens `free`."""
         for _ in range(min(TRIES_MAX, len(free))):
             name = free.pop(0)
             claimed = await self._claim(session, bucket, name)
@@ -582,7 +579,7 @@ class Claims(Acquirer):
         return None
 
     async def _take(self, claimed: Claimed) -> bool:
-        """Make the znode of a claim; False: somebody else was faster."""
+        """Create the znode of a claim; return False if another worker was faster."""
         marker = claimed.leftover.marker.encode()
         create = multi.create(claimed.path, marker, CreateFlag.EPHEMERAL)
         count = multi.set_data(claimed.entry, claimed.data, claimed.attempt - 1)
@@ -606,13 +603,13 @@ class Claims(Acquirer):
             return True
 
     async def _lost_race(self, failed: MultiFailed) -> None:
-        """Go on where somebody was faster; make what is missing; raise what is really wrong."""
+        """Create missing parts of the queue; raise any error that a lost race does not explain."""
         if failed.place == 0 and isinstance(failed.error, NoNode):
             await self.places.ensure(self.calls)
         failed.raise_unless(NodeExists, NoNode, BadVersion)
 
     async def _bury(self, session: Session, bucket: Bucket, name: str, znode: Znode) -> None:
-        """Put an entry with the dead whose last claim ended without a word."""
+        """Move an entry to `dead` whose last claim ended without doing so."""
         taken = f"{self.places.taken}/{name}"
         await self.calls.ensure(bucket.dead)
         try:
@@ -627,14 +624,14 @@ class Claims(Acquirer):
         except MultiFailed as failed:
             await self._lost_race(failed)
         except ReplyLost:
-            return  # whoever looks next finds out
+            return  # the next listing shows the outcome
         else:
-            _tell_of_death(self.calls, name, bucket, znode.stat.version)
+            _warn_of_dead(self.calls, name, bucket, znode.stat.version)
 
 
 @scope
 async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim]:
-    """Claim an entry, hold it while the body runs, and let it go or give it back."""
+    """Claim an entry and run the body; then finish the entry, or give it back."""
     with waiting_for(f"an entry of the queue {path}", claims.calls.loop):
         claimed = await claims.acquire(wait=wait)
     async with Claim(path, claimed.token, source=claims, place=claimed).block() as held:
@@ -642,7 +639,7 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
             try:
                 yield held
             finally:
-                claimed.leftover.is_unwanted = True  # all that follows is its release
+                claimed.leftover.is_unwanted = True  # the release begins here
         except LockLost:
             raise
         except Exception:
@@ -657,10 +654,10 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
 
 
 BUCKET_ENTRIES = 1000
-"""Entries that a bucket takes: 50 kB of names, where a packet holds a megabyte."""
+"""The entries per bucket: 50 kB of names, where a packet holds a megabyte."""
 
 ATTEMPTS = 5
-"""How often an entry is claimed before it is given up."""
+"""How often an entry is claimed before it is dead."""
 
 
 @frozen
@@ -679,14 +676,14 @@ class WorkQueue:
     _claims: Claims
 
     async def put(self, data: bytes, *, guard: Guard | None = None) -> str:
-        """Put an entry, once; return its id, 32 hexadecimal digits.
+        """Put an entry exactly once; return its id, 32 hexadecimal digits.
 
             id = await queue.put(b"resize 7", guard=held.guard())
 
-        data: what is to be done.
+        data: the work to do.
 
-        Raises OutcomeUnknown when the queue was deleted while a reply was lost, and NoNode when the
-        guard holds no longer. ValueError where kazoo has entries of its own.
+        Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
+        hold of the `guard` has ended, and ValueError if kazoo has entries in the queue.
         """
         return await self._entries.put(data, guard)
 
@@ -696,11 +693,11 @@ class WorkQueue:
             async with queue.claim() as claim:
                 await work(claim.data)
 
-        Waits for one; without `wait` raises trio.WouldBlock where there is none. The entry goes
-        when the block comes to its end, and is there again for others when the block raises, is
-        cancelled, or loses the claim with its session: then the body is cancelled, and LockLost
-        raised. After so many attempts as the queue allows it is put with the dead. Raises
-        ValueError where kazoo has entries of its own.
+        Waits for an entry; without `wait`, raises trio.WouldBlock if there is none. The entry is
+        deleted when the block ends normally. It is free again when the block raises or is
+        cancelled. It is also free when the session is lost: then the body is cancelled and LockLost
+        raised. After its last attempt the entry is dead. Raises ValueError if kazoo has entries in
+        the queue.
         """
         return patiently(wait, partial(claim, self._claims, self.path))
 

@@ -149,7 +149,7 @@ async def test_failures_whose_answers_nobody_has_kept_are_told_in_the_log_alone(
         for number in range(10):
             batch.set(f"/missing/{number}", b"x")
         batch.create("/made")
-    assert "nobody asks for: 10 NoNode; first /missing/0" in caplog.text
+    assert "never read: 10 NoNode; first /missing/0" in caplog.text
     assert "/made" in fake.tree, "the others were carried out"
     with pytest.raises(client.NoNode, match="/none"):
         kept.result()
