@@ -613,11 +613,11 @@ class Client(Operations):
         if not isinstance(unique, str) or "/" in unique:
             raise ValueError(f"{name!r} is no name for a member: write a text without slashes")
         own = f"{path.rstrip('/')}/{unique}"
-        member = Member(self._calls, own, self._full(own), data)
+        make = partial(Member, self._calls, own, self._full(own), data, self._members)
         if check is not None:
             refuse_no_function("check", check)
         health = None if check is None else HealthCheck(check, check_seconds)
-        return membership(member, self._nursery, self._janitor, self._members, health)
+        return membership(make, self._nursery, self._janitor, health)
 
     def members(self, path: str) -> Members:
         """Iterate over who the members of a group are: name and data of each.

@@ -340,6 +340,9 @@ class Discovery:
             usage = self._strategy(working, key)
         else:
             usage = min(usages, key=lambda usage: usage.ejected_until)
+        for each in self._usages.values():
+            if each.instance.draining or each.ejected_until > now:
+                each.turn = max(each.turn, usage.turn)  # or it gets all the work when it is back
         usage.turn += 1 / usage.instance.weight
         return usage
 

@@ -230,6 +230,7 @@ class LeaseContender(Acquirer):
         return await self._in_turn(turn, self._acquire(wait=wait))
 
     async def _acquire(self, *, wait: bool) -> Place:
+        self._ends.clear()  # a decorated function takes the lease with us at each call
         session = await self.calls.loop.attached()
         marker = uuid.uuid4().hex
         path = f"{self.parent}/term-{marker}"

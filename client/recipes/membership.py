@@ -18,7 +18,7 @@ member name take turns, each for as long as it lives. Every watcher keeps the wh
 """
 
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 import trio
 
@@ -70,7 +70,13 @@ class Member:
         await me.update(b"busy")
     """
 
-    def __init__(self, calls: Calls, path: str, full: str, data: bytes) -> None:
+    def __init__(self, calls: Calls, path: str, full: str, data: bytes, taken: set[str]) -> None:
+        if full in taken:
+            raise RuntimeError(f"this client is {path} already")
+        calls.loop.check_use()  # a clearer error than the nursery's
+        taken.add(full)
+        self._members = taken
+        """The full paths of all members of this client."""
         self.path = path
         """The znode, as the client sees it."""
         self.token = 0
@@ -202,6 +208,7 @@ class Member:
         self._scope.cancel()
         with trio.CancelScope(shield=True):
             await self._stopped.wait()
+        self._members.discard(self._full)
 
     async def _establish(self) -> bool:
         """Create, update or delete the znode as needed; return whether the member is registered."""
@@ -256,21 +263,16 @@ class Member:
 
 @scope
 async def membership(
-    member: Member,
+    make: Callable[[], Member],
     nursery: trio.Nursery,
     janitor: Janitor,
-    names: set[str],
-    health: HealthCheck | None = None,
+    health: HealthCheck | None,
 ) -> AsyncIterator[Member]:
-    """Be a member while the body runs. `names` has the paths of this client's members.
+    """Be a member while the body runs.
 
     With a health check the body begins at once, because the check may depend on the body's work.
     """
-    full = member._full  # noqa: SLF001
-    if full in names:
-        raise RuntimeError(f"this client is {member.path} already")
-    member._calls.loop.check_use()  # noqa: SLF001  (not as the nursery says it)
-    names.add(full)
+    member = make()
     checking = trio.CancelScope()
     if health is not None:
         member._is_out = True  # noqa: SLF001
@@ -284,7 +286,6 @@ async def membership(
     finally:
         checking.cancel()
         await member.stop()
-        names.discard(full)
         if member.registration is not None:
             await janitor.remove(member.registration)
 

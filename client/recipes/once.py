@@ -11,10 +11,10 @@ Each operation creates a mark, `FOLDER/op-MARKER`. The folder is a znode of the 
    the folder, the outcome is unknown.
 
 Limits: an operation costs two writes; the caller does not wait for the second. A client that dies
-between them leaves its mark. Once a folder has 100 children, a mark that is an hour old is
-rewritten, and it is deleted an hour after that. Both hours are by the servers' clock: even if that
-jumps ahead, one of them has really passed. An operation that has been in doubt for half an hour
-therefore raises OutcomeUnknown, and does not trust a missing mark.
+or loses its connection between them leaves its mark. Once a folder has 100 children, a mark that is
+an hour old is rewritten, and it is deleted an hour after that. Both hours are by the servers'
+clock: even if that jumps ahead, one of them has really passed. An operation that has been in doubt
+for half an hour therefore raises OutcomeUnknown, and does not trust a missing mark.
 """
 
 import uuid

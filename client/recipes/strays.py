@@ -100,7 +100,8 @@ class Sweeping(Leftover):
         while True:
             self.changes.lower_flag()
             try:
-                names, _ = await calls.children(self.parent, watch=True, session=self.session)
+                watch = not self.is_unwanted
+                names, _ = await calls.children(self.parent, watch=watch, session=self.session)
             except NoNode:
                 return [], []
             queue = self.layout.contenders(names)
