@@ -175,8 +175,8 @@ class Invariants:
     def ended(self, life) -> None:
         """A life is over, or the run."""
         self._seen.pop(life, None)
-        for name, count in vars(life.node.window_counts).items():
-            self._counts[f"windows: {name}"] += count
+        for name in ("committed", "by_votes", "collisions", "settled"):  # compiled: no vars()
+            self._counts[f"windows: {name}"] += getattr(life.node.window_counts, name)
 
     def _observe_leader(self, life, now_us: int) -> None:
         node = life.node
