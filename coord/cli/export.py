@@ -5,13 +5,12 @@ from typing import BinaryIO
 
 import click
 
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress
-from coord.state.genesis import NewerReleaseError, settings_of
+from coord.cli.console import REFUSED, WRONG, give_up, progress
+from coord.cli.data_errors import data_errors
+from coord.state.genesis import settings_of
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.tree import DataTree
-from coord.storage.backups import BackupError
 from coord.storage.environment import new_folder, whole_file
-from coord.storage.errors import StorageError
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.zookeeper.export import SnapshotFile, state_in
 from coord.zookeeper.folder import VERSION
@@ -29,12 +28,8 @@ def export(file: BinaryIO, folder: Path) -> None:
     Exit status: 0 when all is there; 1 when FILE is no whole backup, or the disk fails: nothing is
     left behind then; 2 when FOLDER has data already.
     """
-    ends: Ends = {
-        BackupError: (REFUSED, lambda error: f"{file.name} is no whole backup: {error}"),
-        (StorageError, NewerReleaseError): (REFUSED, str),
-        OSError: (REFUSED, lambda error: f"{folder} cannot be written: {error.strerror}"),
-    }
-    with explained(ends), new_folder(folder / VERSION) as inner:
+    errors = data_errors(file.name, unusable=REFUSED, place=folder)
+    with errors, new_folder(folder / VERSION) as inner:
         if any(not path.name.startswith(".") for path in inner.iterdir()):
             give_up(f"{inner} has data already: name a new folder", WRONG)
         with progress("backup") as advance, state_in(file, inner, advance) as store:

@@ -7,10 +7,10 @@ import click
 
 from coord.cli.algorithm import algorithm_option
 from coord.cli.backup_file import STANDARD, described, opened, write
-from coord.cli.console import REFUSED, WRONG, Ends, explained, progress, warn
+from coord.cli.console import REFUSED, WRONG, progress, warn
+from coord.cli.data_errors import data_errors
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms, guessed, lockout
 from coord.state.permissions import hash_sizes
-from coord.storage.errors import StorageError
 from coord.zookeeper.backup import converted
 from coord.zookeeper.folder import (
     MissingFiles,
@@ -19,7 +19,6 @@ from coord.zookeeper.folder import (
     newest_snapshot,
     require_files,
 )
-from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import ZnodeTree, scratch_tree
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
@@ -40,12 +39,7 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
     Exit status: 0 when FILE is whole; 1 when a log is damaged, or FILE cannot be written; 2 when
     FOLDER is none of ZooKeeper's, or a snapshot or a log is missing.
     """
-    ends: Ends = {
-        MissingFiles: (WRONG, str),
-        (DamagedFile, StorageError): (REFUSED, str),
-        OSError: (REFUSED, lambda error: f"{error.filename or file}: {error.strerror}"),
-    }
-    with explained(ends):
+    with data_errors(file, unusable=REFUSED, own={MissingFiles: (WRONG, str)}):
         require_files(folder, logs or folder)
         scratch = Path.cwd() if file == STANDARD else Path(file).absolute().parent
         with opened(file) as target, scratch_tree(scratch) as znodes:

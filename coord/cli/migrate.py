@@ -18,9 +18,9 @@ from coord.cli.console import (
     WRONG,
     Advance,
     Ends,
-    explained,
     progress,
 )
+from coord.cli.data_errors import data_errors
 from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
 from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError, connect
 from coord.client.config import is_service
@@ -74,15 +74,14 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     """
     no_answer = f"no server of {shown(source)}, or of {shown(hosts)}, answers"
     no_super = "be the super user of both ensembles"
-    ends: Ends = {
+    own: Ends = {
         trio.TooSlowError: (UNAVAILABLE, lambda _: no_answer),
         NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
         Unimplemented: (REFUSED, lambda _: f"{shown(hosts)} is another server, or an older coord"),
         ZooKeeperError: (REFUSED, lambda error: f"given up: {type(error).__name__} {error}"),
-        (ValueError, sockets.ListenError): (WRONG, str),
-        OSError: (WRONG, lambda error: f"{error.filename or address}: {error.strerror or error}"),
+        sockets.ListenError: (WRONG, str),
     }
-    with explained(ends), progress("znodes") as advance:
+    with data_errors(listen, unusable=WRONG, own=own), progress("znodes") as advance:
         address = Address.parse(listen, PORT)
         theirs = ClientConfig.from_env(_environment_for(source))
         ours = client_config(hosts)

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import click
 
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, shown_time
+from coord.cli.console import REFUSED, WRONG, Ends, give_up, shown_time
+from coord.cli.data_errors import data_errors
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment
 from coord.consensus.configuration import shown_number
-from coord.state.genesis import NewerReleaseError
-from coord.storage.errors import DamagedLog, DataFolderError, StorageError
+from coord.storage.errors import DamagedLog
 from coord.storage.founding import Rescue, Survivor
 from coord.storage.recovery import way_out
 from coord.wire.address import Address
@@ -29,18 +29,15 @@ def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
     Exit status: 0 when it is done; 1 when it is not, since another replica serves or holds more,
     you said no, or the disk fails; 2 when FOLDER cannot be used.
     """
-    ends: Ends = {
-        DataFolderError: (WRONG, str),
+    own: Ends = {
         DamagedLog: (
             REFUSED,
             lambda fault: (
                 f"{fault}. If others survive, rescue the folder of one; else {way_out(folder)}"
             ),
         ),
-        (StorageError, NewerReleaseError): (REFUSED, str),
-        ValueError: (WRONG, str),
     }
-    with explained(ends):
+    with data_errors(folder, unusable=WRONG, own=own):
         found = Rescue(folder, may_lack_entries=True)
         try:
             survivor = found.survivor

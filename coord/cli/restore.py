@@ -9,13 +9,11 @@ from typing import BinaryIO
 import click
 
 from coord.cli.backup_file import STANDARD, described
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
+from coord.cli.console import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
+from coord.cli.data_errors import data_errors
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.config import Config, ConfigError, load
-from coord.state.genesis import NewerReleaseError
-from coord.storage.archive import ArchiveError
-from coord.storage.backups import BackupError, BackupSummary
-from coord.storage.errors import DataFolderError, StorageError
+from coord.storage.backups import BackupSummary
 from coord.storage.founding import NewEnsemble
 from coord.storage.founding import restore as restore_into
 from coord.storage.replay import LossError, Replay, WantedState, restore_moment
@@ -118,18 +116,10 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     replica of CONFIG serves; 2 when the configuration or the data folder cannot be used, or FILE
     does not have that moment, as behind a damaged log.
     """
-    ends: Ends = {
+    own: Ends = {
         ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {fault}" for fault in e.faults)),
-        BackupError: (REFUSED, lambda e: f"{file} is no whole backup: {e}"),
-        (ArchiveError, DataFolderError): (WRONG, str),
-        (StorageError, NewerReleaseError): (REFUSED, str),
-        ValueError: (WRONG, str),
-        OSError: (
-            WRONG,
-            lambda error: f"{error.filename or file} cannot be read: {error.strerror}",
-        ),
     }
-    with explained(ends):
+    with data_errors(file, unusable=WRONG, own=own):
         found = load(config)
         refuse_beside(found)
         summary = _restored(file, WantedState(zxid, at), found)
