@@ -1,16 +1,16 @@
-"""A folder with backups of an ensemble and its log since: the state of every moment in between.
+"""An archive: a folder of backups and the log entries since, from which any moment is restored.
 
-`archive_files` describes its files.
+`archive_files` describes its files. The follower (`coord backup --follow`) writes them.
 
 Rules
 
-1. A backup has its name only when it is whole. A log grows at its end, and no other byte of it is
-   ever changed: entries that damage has cost are fetched again, into a later log.
-2. Numbers rise with time, from the seconds since 1970 on: so a folder that was lost and is begun
-   anew has other names than its copies elsewhere, and goes on behind them. What follows a backup is
-   in the logs from its number on; they may begin with entries that it has already.
-3. Entries are as the ensemble made them, but for the key of its passwords. Where their indexes
-   leave a gap, or their chains do not meet, nothing is known of the time between.
+1. A backup gets its name only when it is whole. A log file is only appended to: entries lost to
+   damage are fetched again, into a later log file.
+2. File numbers rise, starting at the seconds since 1970. So a lost archive that starts again does
+   not reuse the names in its copies. The entries after a backup are in the log files from its
+   number on, which may begin with entries that the backup has.
+3. Entries are stored unchanged, except for the key for session passwords. Where indexes or chains
+   leave a gap, nothing is known about that time.
 """
 
 import os
@@ -51,42 +51,43 @@ from coord.storage.errors import StorageError
 from coord.storage.folder import give_to_owner
 
 FILE_BYTES: Final = 16 << 20
-"""Then another log begins: what copies the folder elsewhere copies whole files."""
+"""A new log file begins after so many bytes, because tools that copy an archive copy whole
+files."""
 
 
 class ArchiveError(StorageError):
-    """The folder cannot be used, or lacks what is asked for; one sentence says why."""
+    """The archive is unusable, or lacks the wanted state; the text says why."""
 
 
 class GapError(ArchiveError):
-    """Entries do not follow what is there: another backup has to come first."""
+    """The entries do not follow those in the archive, so a new backup is needed first."""
 
 
 def backups_in(folder: Path) -> list[KeptBackup]:
-    """Return the backups whose beginning is whole, the oldest first; raises OSError."""
+    """Return the backups with an intact beginning, the oldest first; raises OSError."""
     return list(ArchiveFiles(folder).backups.values())
 
 
 class Trail:
-    """The entries that follow a backup, until there are no more or some are missing."""
+    """Yields the entries that follow a backup, up to the end or the first gap."""
 
     def __init__(self, files: ArchiveFiles, backup: KeptBackup) -> None:
         self._files = files
         self._backup = backup
         self.position = backup.position
-        """Behind the last entry so far."""
+        """The position of the last entry so far."""
         ensemble = backup.summary.ensemble
         others = (number for number, place in files.places.items() if place[0] != ensemble)
         self._end = min((each for each in others if each > backup.number), default=sys.maxsize)
-        """The backup with which another ensemble has taken the place of this one. Its entries might
-        seem to follow: not all of them bear a chain that can be checked."""
+        """The first backup of a later ensemble. Its entries might seem to follow, because not every
+        entry has a chain that can be checked."""
         self._behind: list[Damage] = []
-        """What is wrong behind the last entry so far: it may hide more of them."""
+        """The damage found after the last entry so far, which may hide more entries."""
         self._ahead: list[tuple[int, Damage]] = []
-        """The logs that go on behind missing entries, and why those are missing."""
+        """The log files that continue after a gap, each with the gap's cause."""
 
     def __iter__(self) -> Iterator[LogEntry]:
-        """Go through the logs, and again if a later one had what an earlier one waited for."""
+        """Read the log files, and read them again if a later one has filled a gap."""
         numbers = [each for each in self._files.logs if self._backup.number <= each <= self._end]
         while True:
             self._behind, self._ahead, stuck_at = [], [], None
@@ -115,9 +116,9 @@ class Trail:
                 self._behind.clear()
 
     def loss(self) -> Damage | None:
-        """Return why the entries have ended too early, once they have; None: nothing is lost.
+        """After the iteration, return the damage that ended it early; None if nothing is lost.
 
-        A gap before a usable backup is no loss by itself: the follower was away.
+        A gap before a usable backup is not a loss by itself: the follower was away.
         """
         files, ensemble = self._files, self._backup.summary.ensemble
         passed = max(
@@ -126,8 +127,8 @@ class Trail:
             if of == ensemble and index <= self.position.index and number < self._end
         )
         end = min((number for number in files.backups if number > passed), default=sys.maxsize)
-        # A backup that bridges a gap has an empty log. Where receipts do not tell a gap from a log
-        # that was cut off, entries in the log of the backup do.
+        # # A backup that bridges a gap has an empty log file. In an archive without receipts,
+        # entries in that file are the only sign that an earlier file was truncated.
         last = end - 1 if end in files.receipts else end
         causes = [
             *(
@@ -143,27 +144,24 @@ class Trail:
 
 @attrs.frozen
 class Stretch:
-    """A time of which every moment is kept."""
+    """A period of which the archive has every moment."""
 
     since: KeptBackup
-    """What it begins with."""
+    """The backup at its start."""
     end: LogPosition
-    """Behind its last entry."""
+    """The position of its last entry."""
     until_ms: int
-    """When the last of it was written."""
+    """The time of its last write."""
     loss: Damage | None
-    """Why it ends too early; None: it does not."""
+    """The damage that ends it early, if any."""
 
 
 def stretches_in(folder: Path, known: Sequence[Damage] = ()) -> list[Stretch]:
-    """Return the times of which every moment is kept, the oldest first; raises OSError.
-
-    known: damage that was found by reading files.
-    """
+    """Return all stretches, the oldest first; raises OSError. `known` is damage found earlier."""
     while True:
         files = ArchiveFiles(folder, known)
         found = _stretches_of(files)
-        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # or old files have just gone
+        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # # else files were just removed
             return found
 
 
@@ -172,11 +170,11 @@ def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
     ensemble, last = "", 0
     for backup in files.backups.values():
         if backup.summary.ensemble == ensemble and backup.position.index <= last:
-            continue  # it is of a moment that the stretch before has
+            continue  # # the previous stretch covers it
         trail, until_ms = Trail(files, backup), backup.summary.taken_ms
         for entry in trail:
             if entry.kind == EntryKind.OPERATIONS:
-                until_ms = time_of(entry.payload)  # not the latest: a clock may have been ahead
+                until_ms = time_of(entry.payload)  # # not the maximum: a clock may have been ahead
         ensemble, last = backup.summary.ensemble, trail.position.index
         found.append(Stretch(backup, trail.position, until_ms, trail.loss()))
     return found
@@ -185,35 +183,35 @@ def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
 def _is_next(position: LogPosition, entry: LogEntry) -> bool:
     if entry.index != position.index + 1:
         return False
-    # The others may have lost the key, and their chains are of what they were.
+    # # Other kinds of entry may have had the key removed, so their chains cannot be checked.
     return entry.kind != EntryKind.OPERATIONS or follows(position.chain, entry)
 
 
 class ArchiveWriter:
-    """The one who adds to such a folder, which is locked until `close`."""
+    """Adds to an archive, and locks it until `close`."""
 
     def __init__(self, folder: Path) -> None:
-        """Go on with what is there, or make the folder; raises StorageError and OSError."""
+        """Continue an archive, or create it; raises StorageError and OSError."""
         folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         self.folder = folder
         self._lock = _locked(folder)
         self._file: BinaryIO | None = None
         self.position = ORIGIN
-        """Where the ensemble's log goes on."""
+        """The position of the last entry in the archive."""
         self.newest: KeptBackup | None = None
         """The newest backup; None before the first."""
         self.log_bytes = 0
-        """So much of the log has come since."""
+        """The bytes of entries since that backup."""
         for unfinished in folder.glob(".*.backup.*"):
             unfinished.unlink()
         files = ArchiveFiles(folder)
-        for number, known_size in files.logs.items():  # the writer before this one has ended
+        for number, known_size in files.logs.items():  # # the previous writer has ended
             log = files.path(number, "log")
             if log.exists() and (size := log.stat().st_size) > known_size:
                 write_log_receipt(log, size)
         self.loss: Damage | None = None
-        """What has cost entries behind `position`, as the folder was found."""
-        if files.backups:  # a damaged one is no reason to lose what is written now
+        """The damage that had cost entries after `position` when the archive was opened."""
+        if files.backups:  # # a damaged backup is no reason to stop recording entries
             self.newest = files.backups[max(files.backups)]
             trail = Trail(files, self.newest)
             self.log_bytes = sum(len(entry.payload) for entry in trail)
@@ -222,10 +220,7 @@ class ArchiveWriter:
             self.loss = files.unusable[max(files.unusable)]
 
     def append(self, ensemble: int, entries: Sequence[bytes]) -> None:
-        """Add entries of an ensemble durably; raises GapError when they do not follow.
-
-        ensemble: 0 when it is not known.
-        """
+        """Append entries durably; raise GapError if they do not follow. `ensemble` 0: unknown."""
         newest = self.newest
         if newest is None or (ensemble and shown_number(ensemble) != newest.summary.ensemble):
             raise GapError("there is no backup of this ensemble")
@@ -256,7 +251,7 @@ class ArchiveWriter:
         number = self._next_number()
         path = path_of(self.folder, number, "backup")
         with whole_file(path, is_large=True) as file:
-            # What comes meanwhile follows it, too.
+            # # Entries that arrive meanwhile follow this backup too.
             self._begin_log(number)
             self.log_bytes = 0
             yield file
@@ -267,22 +262,22 @@ class ArchiveWriter:
             self.go_on_after_newest()
 
     def go_on_after_newest(self) -> None:
-        """Let the next entries be those behind the newest backup: some before it are missing."""
+        """Continue after the newest backup, because entries before it are missing."""
         assert self.newest is not None, "it was made"
         self.go_on_at(self.newest.position)
 
     def go_on_at(self, position: LogPosition) -> None:
-        """Let the next entries be those behind a position, in another log."""
+        """Continue after a position, in a new log file."""
         self._end_log()
         self.position = position
 
     def set_aside(self, backup: Damage) -> None:
-        """Give a damaged backup a name that no reader takes; it is removed with its log."""
+        """Rename a damaged backup so that readers skip it; it is removed with its log file."""
         with suppress(FileNotFoundError):
             backup.path.rename(f"{backup.path}.damaged")
 
     def keep(self, count: int) -> None:
-        """Remove what only backups older than the newest usable ones need."""
+        """Keep the newest `count` usable backups, and remove all older files."""
         self._remove(0, backups_in(self.folder)[-count:][0].number)
 
     def drop(self, number: int) -> None:
@@ -290,11 +285,10 @@ class ArchiveWriter:
         self._remove(number, min(b.number for b in backups_in(self.folder) if b.number > number))
 
     def _remove(self, first: int, end: int) -> None:
-        """Remove the files from a number to below another; the folder is whole after each step.
+        """Remove the files from number `first` to before `end`; no step may look like damage.
 
-        A receipt goes before its file and a backup before its log, or a file would be missed. A
-        log behind a gap would look as if one before it was missing: so the oldest files go first
-        at the beginning of the folder, and the newest go first in its middle.
+        A receipt goes before its file, and a backup before its log file. At the archive's start the
+        oldest files go first, and in its middle the newest: else a gap would look like a lost file.
         """
         numbers = [number for number in ArchiveFiles(self.folder).logs if first <= number < end]
         for number in reversed(numbers) if first else numbers:
@@ -303,7 +297,7 @@ class ArchiveWriter:
                     path.unlink()
 
     def close(self) -> None:
-        """Let another one add to it."""
+        """Close the log file and release the lock."""
         if self._file is not None:
             self._file.close()
         os.close(self._lock)
@@ -324,10 +318,7 @@ class ArchiveWriter:
         return self._file
 
     def is_in_place(self) -> bool:
-        """Whether what was written can be read: others take it for a log of events, and rotate it.
-
-        They remove it, give it another name, put an empty one in its place, or make it empty.
-        """
+        """Tell whether the open log file still has its name and size; logrotate may change both."""
         with suppress(FileNotFoundError):
             return self._file is None or Path(self._file.name).stat().st_size == self._file.tell()
         return False
@@ -340,7 +331,6 @@ class ArchiveWriter:
 
 
 def _locked(folder: Path) -> int:
-    """Return the descriptor that holds the lock."""
     lock = os.open(folder, os.O_RDONLY | unix.O_DIRECTORY)
     try:
         unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)

@@ -1,4 +1,4 @@
-"""The files of an archive: which there are, which there should be, and where one is damaged.
+"""Lists the files of an archive, and finds those that are missing or damaged.
 
     NUMBER.backup               a backup, as `backups` describes it
     NUMBER.log                  a line of text, `coord log 1`, then entries of the log:
@@ -8,14 +8,14 @@
 
 Rules
 
-1. A receipt is an empty file, made when what it says is durable. So a file that is lost or cut off
-   is missed, even the newest. A log gets one when it begins and one when it ends. Older folders
-   have no receipts; in all folders each backup has a log of its number.
-2. A log may have a torn end, which its writer never finished: the first bytes of one record, or
-   zeros in place of whole records, as after a power cut. Any other bad record is damage.
-3. An entry states its length once more. So a damaged length is not taken for a torn end, and the
-   records behind damage are found.
-4. A disk loses whole sectors. Zeros that may have begun with a sector are damage.
+1. A receipt is an empty file, created once its statement is durable. It reveals a lost or truncated
+   file, even the newest. A log gets a receipt when it begins and when it ends. Older archives have
+   no receipts. In all archives, each backup has a log with its number.
+2. A log may have a torn end: the first bytes of one record, or zeros in place of whole records, as
+   after a power cut. Any other bad record is damage.
+3. An entry repeats its length. So a damaged length does not pass for a torn end, and the records
+   after damage can be found.
+4. A disk loses whole sectors. Zeros that may have begun at a sector boundary are damage.
 """
 
 import errno
@@ -38,7 +38,7 @@ SECTOR_BYTES: Final = 512
 MISSING: Final = "is missing"
 _FRAME: Final = Struct("<II")
 _HEAD_BYTES: Final = _FRAME.size + 32
-"""Of a record, up to its payload. The last four are the length of the payload."""
+"""The bytes of a record before its payload. The last four hold the payload's length."""
 _RECORD_START: Final = re.compile(rb"(?!\0{4})(?=.{8}\0\0.{14}\0\0\0[\0-\2])", re.DOTALL)
 """Where a record may begin: a length, a checksum, an index, an epoch and a kind."""
 _NAME: Final = re.compile(r"(\d{10})\.(backup|log)(?:\.has-(\d+)|\.of-(\w+)-at-(\d+))?").fullmatch
@@ -46,7 +46,7 @@ _NAME: Final = re.compile(r"(\d{10})\.(backup|log)(?:\.has-(\d+)|\.of-(\w+)-at-(
 
 @attrs.frozen
 class Damage:
-    """What is wrong with a file of the folder."""
+    """A fault in one file of an archive."""
 
     path: Path
     fault: str
@@ -56,12 +56,12 @@ class Damage:
 
     @property
     def number(self) -> int:
-        """That of the file."""
+        """The file's number."""
         return int(self.path.stem)
 
     @property
     def is_of_backup(self) -> bool:
-        """Whether the file is a backup, and no log."""
+        """Whether the file is a backup rather than a log."""
         return self.path.suffix == ".backup"
 
     def __str__(self) -> str:
@@ -70,30 +70,28 @@ class Damage:
 
 @attrs.frozen
 class KeptBackup:
-    """A backup in the folder."""
+    """A backup in an archive."""
 
     number: int
-    """That of its name."""
     summary: BackupSummary
-    """What it says of itself."""
     position: LogPosition
     """Its place in the log of the ensemble."""
 
 
 class ArchiveFiles:
-    """What a folder holds at one moment."""
+    """The files of an archive at one moment."""
 
     def __init__(self, folder: Path, known: Iterable[Damage] = ()) -> None:
         """List the folder; raises OSError. `known`: damage that was found by reading files."""
         self.folder = folder
         self.backups: dict[int, KeptBackup] = {}
-        """Those that are not known to be damaged, by number, the oldest first."""
+        """The backups not known to be damaged, by number, the oldest first."""
         self.unusable = {each.number: each for each in known if each.is_of_backup}
         """The backups that are damaged or missing."""
         self.receipts: dict[int, tuple[str, int]] = {}
         """The ensemble and the index of each backup that has a receipt."""
         self.logs: dict[int, int] = {}
-        """The logs that there should be, the oldest first, and how many bytes each has at least."""
+        """The minimum size of each log that should exist, by number, the oldest first."""
         numbers = set()
         for name in filter(None, map(_NAME, sorted(path.name for path in folder.iterdir()))):
             number = int(name[1])
@@ -112,7 +110,7 @@ class ArchiveFiles:
         return path_of(self.folder, number, kind)
 
     def records(self, number: int) -> Iterator[bytes | Damage]:
-        """Go through the encoded entries of a log, and what is wrong between them."""
+        """Yield the encoded entries of a log, and any damage between them."""
         path = self.path(number, "log")
         try:
             data = path.read_bytes()
@@ -143,7 +141,7 @@ def path_of(folder: Path, number: int, kind: str) -> Path:
 
 
 def kept_backup(path: Path) -> KeptBackup:
-    """Read the beginning of a backup, which says what it is; raises BackupError and OSError."""
+    """Read the summary and position of a backup; raises BackupError and OSError."""
     reading = BackupReader()
     with path.open("rb") as file:
         pieces = pieces_in(file)
@@ -156,14 +154,14 @@ def kept_backup(path: Path) -> KeptBackup:
 
 
 def no_whole_backup(path: Path, error: BackupError) -> Damage:
-    """Return the damage of a backup whose reader has raised this."""
+    """Turn a BackupError into Damage."""
     return Damage(path, f"is no whole backup: {error}")
 
 
 def unreadable(path: Path, error: OSError) -> Damage:
-    """Return the damage that an error stands for; raises one that says nothing of the file.
+    """Turn an OSError into Damage; raise it again if it does not prove damage.
 
-    A backup that only lacks a permission is not to be replaced.
+    A backup that only lacks a permission must not be replaced.
     """
     if error.errno == errno.ENOENT:
         return Damage(path, MISSING)
@@ -174,13 +172,13 @@ def unreadable(path: Path, error: OSError) -> Damage:
 
 
 def write_backup_receipt(folder: Path, backup: KeptBackup) -> None:
-    """Note that a backup is there (rule 1)."""
+    """Write the receipt of a backup (rule 1)."""
     kind = f"backup.of-{backup.summary.ensemble}-at-{backup.position.index}"
     _make_empty(path_of(folder, backup.number, kind))
 
 
 def write_log_receipt(log: Path, size: int) -> None:
-    """Note that a log has so many bytes, in place of the receipt of its beginning (rule 1)."""
+    """Write the receipt for a log's size, and remove that of its beginning (rule 1)."""
     _make_empty(log.with_name(f"{log.name}.has-{size}"))
     if size > len(MAGIC):
         log.with_name(f"{log.name}.has-{len(MAGIC)}").unlink(missing_ok=True)
@@ -220,7 +218,7 @@ def _end_of_record(data: bytes, at: int) -> int:
 
 
 def _entry_at(data: bytes, at: int) -> bytes:
-    """Return the entry of a whole record; b"" when there is none."""
+    """Return the entry of an intact record; else b""."""
     if at + _HEAD_BYTES > len(data):
         return b""
     end = _end_of_record(data, at)
@@ -229,7 +227,7 @@ def _entry_at(data: bytes, at: int) -> bytes:
 
 
 def _is_torn(data: bytes, at: int) -> bool:
-    """Whether a log ends here with what its writer did not finish (rules 2 and 4)."""
+    """Tell whether the log has a torn end here (rules 2 and 4)."""
     if at + _HEAD_BYTES > len(data) or _end_of_record(data, at) > len(data):
         return True
     return at - at % SECTOR_BYTES < len(data.rstrip(b"\0")) <= at

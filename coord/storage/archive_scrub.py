@@ -1,4 +1,4 @@
-"""The files of an archive, read again and again: damage is found before a restore meets it."""
+"""Rereads the files of an archive, to find damage before a restore does."""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -18,11 +18,12 @@ from coord.storage.backups import BackupError, read
 from coord.storage.device import drop_cached
 
 NEWEST_LOGS: Final = 2
-"""So many are read again and again: their entries are those that the ensemble can give again."""
+"""So many of the newest logs are reread often, because the ensemble can still resend their
+entries."""
 BYTES_PER_S: Final = 1 << 20
-"""Each of them is read at this rate at the most: a full one every 16 s."""
+"""Each of them is read at no more than this rate: a full one every 16 s."""
 READ_AGAIN_S: Final = 6 * 3600.0
-"""After so long a file is read again although it seems unchanged, one at each look."""
+"""An unchanged file is reread after this time; each `look` rereads at most one."""
 
 
 @attrs.frozen
@@ -30,7 +31,7 @@ class _Reading:
     """A file as it was when it was read."""
 
     size: int
-    """-1: it was not there."""
+    """-1 for a missing file."""
     changed_ns: int
     read_s: float
 
@@ -49,7 +50,7 @@ class _Reading:
 
 
 class ArchiveScrub:
-    """What is known of the files in a folder, to which a follower may add meanwhile."""
+    """Remembers which files of an archive were read and when. A follower may write meanwhile."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -59,9 +60,9 @@ class ArchiveScrub:
     def look(
         self, now_s: float, advance: Callable[[int, int], None] = lambda _done, _all: None
     ) -> list[Damage]:
-        """Read the files that are new, changed or due; return the damage that was not known.
+        """Read the files that are new, changed or due; return newly found damage. Raises OSError.
 
-        advance: is told how many of how many files are read. Raises OSError.
+        `advance` gets the number of files read and the total.
         """
         files = ArchiveFiles(self._folder)
         logs = [files.path(number, "log") for number in files.logs]
@@ -76,7 +77,7 @@ class ArchiveScrub:
             if last is None or path in due[:1] or last.is_outdated(now, is_newest=is_newest):
                 self._read[path] = now
                 found += (each for each in _damage_in(files, path) if each not in self._told)
-        if any(each.fault == MISSING for each in found):  # or the follower has just removed it
+        if any(each.fault == MISSING for each in found):  # # the follower may have just removed it
             kept = ArchiveFiles(self._folder).logs
             found = [each for each in found if each.number in kept]
         self._told.update(found)
@@ -86,7 +87,7 @@ class ArchiveScrub:
 def _damage_in(files: ArchiveFiles, path: Path) -> Iterator[Damage]:
     try:
         with path.open("rb") as file:
-            # The system's cache would answer for a disk that has lost the bytes.
+            # # The page cache would hide that the disk has lost the bytes.
             drop_cached(file.fileno())
             if path.suffix == ".log":
                 records = files.records(int(path.stem))

@@ -1,16 +1,15 @@
-"""The file of a backup: a whole tree at one zxid, checked from its first byte to its last.
+"""The backup file: a whole tree at one zxid, with every byte checksummed.
 
     coord backup 1 CHECKSUM SUMMARY\\n       a line of text: format, CRC-32 of the rest, JSON
-    length u32 | chunk                      again and again: the chunks of `snapshots`, END included
+    length u32 | chunk                      repeated: the chunks of `snapshots`, END included
 
 Rules
 
-1. A file is whole when END has come with the right counts, nothing stands behind it, and the digest
-   of all that was read is the one that the replicas had at that zxid.
-2. The key that makes the passwords of sessions is not in it: who reads a backup takes no session
-   over. Whoever restores it draws another one. The row that holds it keeps the checksum that it
-   had, which the digest counts.
-3. What is in the summary is only ever added to, and what is unknown there is ignored.
+1. A file is whole if it ends with END, the counts are right, and its records have the digest that
+   the replicas had at that zxid.
+2. The key for session passwords is left out, so a reader cannot take over a session. A restore
+   draws a new key. The key's row keeps its old checksum, which is part of the digest.
+3. Releases only add fields to the summary, and readers ignore unknown fields.
 """
 
 import json
@@ -34,45 +33,44 @@ from coord.storage.checksum import verified, with_checksum
 from coord.storage.errors import StorageError
 from coord.storage.snapshots import ChunkReader, Records, SnapshotReader
 from coord.storage.tree import TreeStore
-from coord.storage.tree_file import TAG_AT, Checkpoint, record_behind_name
+from coord.storage.tree_file import Checkpoint, record_in
 
 FORMAT: Final = 1
-"""Of the file; a greater one is refused."""
+"""The version of the file; a higher one is refused."""
 FIRST_LINE_MAX: Final = 64 << 10
 _MAGIC: Final = b"coord backup "
 _LENGTH: Final = Struct("<I")
 _PIECE_MAX: Final = 64 << 20
-"""No chunk is so long: it ends with the first record that makes it longer than CHUNK_BYTES."""
+"""No chunk is this long: a chunk ends with the first record that exceeds CHUNK_BYTES."""
 _SETTINGS_ROW: Final = bytes([Table.META]) + SETTINGS_KEY
 _STATE_ROW: Final = bytes([Table.META]) + STATE_KEY
 
 
 class BackupError(StorageError):
-    """The file is no whole backup that can be read here; one sentence says why."""
+    """The file is not a whole backup that this release can read; the text says why."""
 
 
 @frozen
 class BackupSummary:
-    """What a backup says of itself."""
+    """The first line of a backup."""
 
     zxid: int
-    """It is the state after this operation."""
+    """The last operation in the backup."""
     digest: str
     """What `coord status` shows for that state."""
     ensemble: str
-    """Number of the ensemble that it is of."""
+    """The ensemble's number."""
     taken_ms: int
     """When it was taken, in milliseconds since 1970; no change in it is later."""
     znodes: int
-    """How many there are."""
     data_bytes: int
     """Bytes of all paths and data."""
     records: int
-    """Records in the file, for who shows how far it is read."""
+    """The number of records in the file, for progress bars."""
 
 
 class Backup:
-    """An iterator over the pieces of such a file; close it when it is not used up."""
+    """Yields the pieces of a backup file. Close it if it is not read to its end."""
 
     def __init__(self, summary: BackupSummary, export: SnapshotReader) -> None:
         """Use `begin`."""
@@ -88,10 +86,10 @@ class Backup:
         least_index: int = 1,
         look: Callable[[bytes], None] | None = None,
     ) -> "Backup | None":
-        """Begin with the tree as it was flushed last; None when that is not as new as this entry.
+        """Begin a backup of the tree's last checkpoint.
 
-        Nor while it is still being looked at, or an old flush is unfinished. `look` is shown the
-        record of each znode before it is in a piece, and may raise what ends the backup.
+        Returns None if that is older than `least_index`, or the tree cannot be shared yet. `look`
+        gets the record of each znode first, and may raise to end the backup.
         """
         shared = tree.share()
         if shared is None:
@@ -115,12 +113,11 @@ class Backup:
             records=records,
         )
         settings = _without_key(transaction.get(_SETTINGS_ROW, b"", rows))
-        # The configuration before it has the key, too.
+        # # The previous configuration, in `follows`, holds the key too.
         bare = attrs.evolve(configuration, settings=settings[4:-4], follows=b"")
         checkpoint = Checkpoint(checkpoint.position, bare.encode())
         rows_sent = {_SETTINGS_ROW: settings}
-        looking = _looking(look)
-        export = SnapshotReader(view, tree.file, checkpoint, monotonic, rows_sent, looking)
+        export = SnapshotReader(view, tree.file, checkpoint, monotonic, rows_sent, look)
         return cls(summary, export)
 
     def __iter__(self) -> "Backup":
@@ -135,16 +132,16 @@ class Backup:
 
     @property
     def is_over(self) -> bool:
-        """Whether the last piece was made."""
+        """Whether the last piece was produced."""
         return self._export.is_over
 
     def close(self) -> None:
-        """Let go of the tree; may be repeated."""
+        """Release the tree; may be repeated."""
         self._export.close()
 
 
 class BackupReader:
-    """A backup as it comes, piece by piece as `Backup` made them, or out of a file."""
+    """Checks and decodes the pieces of a backup, in order."""
 
     def __init__(self) -> None:
         self._summary: BackupSummary | None = None
@@ -153,13 +150,13 @@ class BackupReader:
 
     @property
     def summary(self) -> BackupSummary:
-        """What it says of itself; known after the first piece."""
+        """The summary; known after the first piece."""
         assert self._summary is not None, "nothing has come"
         return self._summary
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """Where the tree stands; known after the second piece."""
+        """The backup's log position; known after the second piece."""
         return self._incoming.checkpoint
 
     @property
@@ -169,7 +166,7 @@ class BackupReader:
 
     @property
     def is_whole(self) -> bool:
-        """Whether all is there."""
+        """Whether the last piece has come."""
         return self._incoming.is_complete
 
     def take(self, piece: bytes) -> tuple[Records, Records]:
@@ -178,23 +175,23 @@ class BackupReader:
             self._summary = _summary_in(piece)
             return [], []
         nodes, rows = self._incoming.take(piece[_LENGTH.size :])
-        self._sum += sum(_term(key, stored) for key, stored in nodes)
+        self._sum += sum(int.from_bytes(record_in(*node)[:4]) for node in nodes)
         for key, stored in rows:
             self._sum += int.from_bytes(stored[:4])
             if key == _STATE_ROW:
-                self._state_is_right(stored)
+                self._check_counts(stored)
         found, told = shown_digest(self._sum), self.summary.digest
         if self.is_whole and found != told:
             raise BackupError(f"its digest is {found}, and should be {told}")
         return nodes, rows
 
-    def _state_is_right(self, stored: bytes) -> None:
+    def _check_counts(self, stored: bytes) -> None:
         if term_of(Table.META, STATE_KEY, stored[4:-4]) != int.from_bytes(stored[:4]):
             raise BackupError("its counts are damaged")
 
 
 def pieces_in(file: BinaryIO) -> Iterator[bytes]:
-    """Go through the pieces of a file; raises BackupError where it ends too early."""
+    """Yield the pieces of a file, up to the last complete one."""
     line = file.readline(FIRST_LINE_MAX)
     yield line
     while length := file.read(_LENGTH.size):
@@ -231,19 +228,8 @@ def shown_digest(digest: int) -> str:
     return f"{digest:016x}"
 
 
-def _term(key: bytes, stored: bytes) -> int:
-    """Return what a node adds to the digest."""
-    return int.from_bytes((record_behind_name(stored) if key[TAG_AT] else stored)[:4])
-
-
-def _looking(look: Callable[[bytes], None] | None) -> Callable[[bytes, bytes], None] | None:
-    if look is None:
-        return None
-    return lambda key, stored: look(record_behind_name(stored) if key[TAG_AT] else stored)
-
-
 def _without_key(stored: bytes) -> bytes:
-    """Return the stored row of the settings without the key of passwords (rule 2)."""
+    """Return the settings' row without the key for session passwords (rule 2)."""
     value = verified(_SETTINGS_ROW, stored)
     assert value is not None, "the tree was founded"
     settings = attrs.evolve(jute.decode_all(Settings, value[4:]), password_key=b"")
@@ -251,11 +237,11 @@ def _without_key(stored: bytes) -> bytes:
 
 
 def without_key(entry: LogEntry) -> LogEntry:
-    """Return an entry of the log as it may leave the ensemble (rule 2); its chain stays."""
+    """Return a log entry without that key (rule 2); its chain stays unchanged."""
     if entry.kind != EntryKind.CONFIGURATION:
         return entry
     configuration = Configuration.decode(entry.payload)
-    if configuration.ends_change:  # it says nothing new
+    if configuration.ends_change:  # # it repeats the configuration before it
         return attrs.evolve(entry, kind=EntryKind.EMPTY, payload=b"")
     settings = jute.decode_all(Settings, configuration.settings)
     bare = jute.encode(attrs.evolve(settings, password_key=b""))

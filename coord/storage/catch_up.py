@@ -1,4 +1,4 @@
-"""Entries of a log applied to a tree while no replica does it."""
+"""Applies log entries to a tree outside a running replica."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,11 +12,11 @@ from coord.storage.tree import TreeStore
 
 LOOK_S: Final = 1.0
 READ_BYTES: Final = 4 << 20
-"""Of the log, at once."""
+"""How much of the log is read at once."""
 
 
 class AppliedState:
-    """A tree and what was applied to it since its last flush: in memory alone until `flush`."""
+    """A tree with entries applied to it, which stay in memory until `flush`."""
 
     def __init__(self, tree: TreeStore) -> None:
         self._tree = tree
@@ -24,7 +24,7 @@ class AppliedState:
         self.point = tree.point
         """The last entry that was applied."""
         self.configuration = tree.configuration
-        """That in force there, encoded."""
+        """The encoded configuration at that entry."""
 
     def apply(self, entry: LogEntry, last_zxid: int | None = None) -> None:
         """Apply the next entry, but none of its operations after `last_zxid`."""
@@ -45,13 +45,13 @@ class AppliedState:
                 machine.apply(operation, SILENCE, goes_on=number > 0)
 
     def apply_log(self, log: DurableLog, last: int) -> None:
-        """Apply what a log holds, up to an entry."""
+        """Apply a log's entries up to index `last`."""
         while self.point.index < last:
             for entry in log.read(self.point.index + 1, last, READ_BYTES):
                 self.apply(entry)
 
     def flush(self) -> None:
-        """Flush what was applied."""
+        """Write a checkpoint of what was applied."""
         if self.point != self._tree.point:
             flush_all(self._tree, self.point, self.configuration)
 
@@ -62,7 +62,7 @@ def operations_in(payload: bytes) -> int:
 
 
 def _one_by_one(payload: bytes) -> Iterator[bytes]:
-    """Cut an entry into entries of one operation each, which come to the same."""
+    """Split an entry into equivalent entries of one operation each."""
     time_ms = batch.time_of(payload)
     for bundle in batch.bundles_of(payload):
         at = bundle.at
@@ -74,7 +74,7 @@ def _one_by_one(payload: bytes) -> Iterator[bytes]:
 
 
 def bring_up_to_date(tree: TreeStore, log: DurableLog, last: int) -> None:
-    """Apply a log to a tree up to an entry, and flush it."""
+    """Apply a log to a tree up to index `last`, and write a checkpoint."""
     finish_flush(tree)
     state = AppliedState(tree)
     state.apply_log(log, last)
@@ -82,7 +82,7 @@ def bring_up_to_date(tree: TreeStore, log: DurableLog, last: int) -> None:
 
 
 def finish_flush(tree: TreeStore) -> None:
-    """Look at all of a tree, and end a flush that a crash has cut short."""
+    """Scrub the whole tree, and complete a checkpoint that a crash has interrupted."""
     while tree.scrub(LOOK_S):
         pass
     unfinished = tree.unfinished()
@@ -92,7 +92,7 @@ def finish_flush(tree: TreeStore) -> None:
 
 
 def flush_all(tree: TreeStore, point: LogPosition, configuration: bytes) -> None:
-    """Flush a tree as the state after an entry."""
+    """Write a checkpoint of the tree as the state at `point`."""
     flush = tree.freeze(point, configuration)
     flush.write()
     tree.finish(flush)

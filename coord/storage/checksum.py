@@ -1,7 +1,7 @@
-"""The checksum that every stored value carries: LMDB has none of its own.
+"""The checksum of every stored value, because LMDB has none.
 
-A CRC-32 over the key, then the value: a value that was written to the wrong place is found too. It
-stands behind the value, low byte first, where the CRC-32 over all of it is then a constant.
+It is a CRC-32 over key and value, so a value under the wrong key fails too. It follows the value in
+little-endian order, which makes the CRC-32 over all three a constant.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
-"""How each system is asked for the device itself, not for a cache before it.
+"""Flushes that reach the device on every system.
 
-On macOS `fsync` leaves the bytes in the drive's cache; only `F_FULLFSYNC` waits until a power cut
-cannot take them. LMDB uses it for all that a commit writes from 0.9.36 on, which the package lmdb
-has from 3.0 on: pyproject.toml asks for that on macOS.
+On macOS, `fsync` leaves the bytes in the drive's cache, and only `F_FULLFSYNC` survives a power
+cut. LMDB uses that for a whole commit from 0.9.36 on, which the package lmdb has from 3.0 on.
+pyproject.toml requires that version on macOS.
 """
 
 import errno
@@ -37,6 +37,6 @@ def flush_data(descriptor: int) -> None:
 
 
 def drop_cached(descriptor: int) -> None:
-    """Let the next reads of a file go to the device; macOS has no call for that."""
+    """Drop a file's cached pages, so that reads go to the device. Does nothing on macOS."""
     if (advice := getattr(os, "POSIX_FADV_DONTNEED", None)) and hasattr(os, "posix_fadvise"):
         os.posix_fadvise(descriptor, 0, 0, advice)

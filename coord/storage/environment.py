@@ -1,20 +1,17 @@
-"""An LMDB environment as coord uses it: how it is opened, how transactions end, how errors read.
+"""Opens LMDB environments, translates their errors, and creates files durably.
 
 Rules
 
-1. The map is a large fixed range of addresses and is never resized. Usually there are 128 TiB. Some
-   kernels, as those of small ARM boards, have 512 GiB, and `ulimit -v` may leave less. Then the map
-   gets a quarter of the largest range that is free: the process needs addresses for other things,
-   and a tree that is being received needs a map beside the present one. The file is sparse and only
-   as long as what was written: without `writemap`, which stays off (it would turn a full disk into
-   a crash), LMDB never extends the file to the size of the map.
-2. A commit that fails is not retried and nothing is written after it: `StorageFailed`.
-3. A new file or folder is durable only after an fsync of the folder that holds its name.
-4. A file that is shorter than it says, because its end was lost, would end the process with a
-   SIGBUS when a page is read that is not there. It is made as long as it says: a page of zeros is
-   no page to LMDB, and no value to its checksum.
+1. The map is a large address range, and is never resized. A process usually has 128 TiB, but only
+   512 GiB on small ARM boards, and less under `ulimit -v`. The map then gets a quarter of the
+   largest free range, which leaves room for a second tree during a transfer. The file is only as
+   long as what was written. `writemap` stays off: it would turn a full disk into a crash.
+2. A failed commit raises `StorageFailed`. It is not retried, and nothing is written after it.
+3. A new file or folder is durable only after its parent folder is flushed.
+4. A truncated file is extended with zeros to its recorded length, because reading a missing page
+   would raise SIGBUS. LMDB rejects a page of zeros, and so do the checksums.
 5. Only this process opens the environment: the data folder is locked (`folder.py`).
-6. A file has the format of LMDB 0.9, which `pages.py` reads, whatever the library makes by default.
+6. Files have the format of LMDB 0.9, which `pages.py` reads, whatever the library's default is.
 """
 
 import errno
@@ -43,28 +40,28 @@ else:  # LMDB's classes cannot be subscripted
     Transaction = lmdb.Transaction
 
 FOLDER_MODE: Final = 0o700
-"""Of the folders that are made: what is in them is nobody else's business."""
+"""The mode of new folders: only the owner may read the data."""
 
 DATA: Final = "data.mdb"
 """The file in the folder of an environment."""
 LOG: Final = "log"
-"""The folder of the log's environment, beside those of trees; it may be a volume of its own."""
+"""The log's folder within the data folder; it may be a separate volume."""
 
 SHARE: Final = 4
-"""A map that does not get what it wants takes this part of what is free."""
+"""If address space is short, a map takes the largest free range divided by this."""
 MAP_BYTES_MIN: Final = 128 << 20
-"""With less, no replica serves for long: the log keeps 16 MiB, and what no flush has taken yet."""
+"""A replica needs this much: the log keeps 16 MiB, plus all entries since the last checkpoint."""
 
 _NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _NO_ROOM_TEXTS: Final = tuple(os.strerror(code) for code in _NO_ROOM)
 _ROOM_BYTES_MIN: Final = 4 << 20
-"""With less than this free, any failed write is put down to a full disk."""
+"""With less than this free, any failed write counts as a full disk."""
 
 _MAGIC_OF_LMDB_1_AT: Final = 24
 """LMDB 0.9 has it at 16."""
 
 _OPEN_FILE: Final = "/proc/self/fd/{}"
-"""What leads to an open file, be it without a name."""
+"""The path of an open file, even one without a name."""
 
 _DAMAGE: Final = (
     lmdb.CorruptedError,
@@ -76,9 +73,9 @@ _DAMAGE: Final = (
 
 
 def map_bytes_for(file: Path, wanted: int) -> int:
-    """Return how large the map of a file is to be; raises DataFolderError when too little is free.
+    """Return the map size for a file; raise DataFolderError if too few addresses are free.
 
-    wanted: a power of two.
+    `wanted` is a power of two.
     """
     free = wanted
     while not _is_free(free):
@@ -98,7 +95,7 @@ def map_bytes_for(file: Path, wanted: int) -> int:
 
 
 def _is_free(size: int) -> bool:
-    """Whether so many addresses are free in one piece; nothing is taken."""
+    """Tell whether an address range of this size is free."""
     flags = unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
     try:
         mmap.mmap(-1, size, flags=flags, prot=unix.PROT_READ).close()  # type: ignore[call-arg,unused-ignore]
@@ -108,7 +105,7 @@ def _is_free(size: int) -> bool:
 
 
 def refuse_other_formats(file: Path) -> None:
-    """Raise DataFolderError for a file of LMDB 1: it is not damaged, but it cannot be read here."""
+    """Raise DataFolderError for a file of LMDB 1, which must not be mistaken for damage."""
     with suppress(FileNotFoundError), file.open("rb") as opened:
         opened.seek(_MAGIC_OF_LMDB_1_AT)
         if opened.read(4) == MAGIC.to_bytes(4, sys.byteorder):
@@ -118,7 +115,7 @@ def refuse_other_formats(file: Path) -> None:
 
 
 def _format() -> dict[str, Any]:
-    """Return what asks LMDB for rule 6; a library that knows one format has no such argument."""
+    """Return the arguments that select LMDB 0.9; a library with one format takes none."""
     choice: dict[str, Any] = {"lib_version": 0} if hasattr(lmdb.Environment, "lib_version") else {}
     try:
         known = lmdb.version(**choice)
@@ -133,7 +130,7 @@ def _format() -> dict[str, Any]:
 
 
 def sync_folder(path: Path) -> None:
-    """Make the names in a folder durable, where its file system has a way to ask for that."""
+    """Flush a folder, if its file system supports that."""
     try:
         descriptor = os.open(path, os.O_RDONLY | unix.O_DIRECTORY)
         try:
@@ -141,16 +138,16 @@ def sync_folder(path: Path) -> None:
         finally:
             os.close(descriptor)
     except OSError as error:
-        if error.errno == errno.EINVAL:  # as on some shares: nothing has failed
+        if error.errno == errno.EINVAL:  # # not supported, as on some shares
             return
         raise StorageFailed(f"cannot sync the folder {path}: {error.strerror}") from error
 
 
 @contextmanager
 def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
-    """Write a file that has its name only when it is whole and durable; only its owner reads it.
+    """Write a file that gets its name only when it is complete and durable; mode 600.
 
-    Of a large one nothing is left where its writer is killed, if the file system can do that.
+    With `is_large`, a killed writer leaves no temporary file, if the file system supports that.
     """
     descriptor, name = (_nameless(path.parent) if is_large else None) or _hidden(path)
     try:
@@ -160,7 +157,7 @@ def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
             flush_file(descriptor)
             if name is None:
                 name = path.with_name(f".{secrets.token_hex(8)}")
-                # Only with `src_dir_fd` does Python follow the link to what has no name.
+                # # Python follows the link to a nameless file only if `src_dir_fd` is given.
                 os.link(_OPEN_FILE.format(descriptor), name, src_dir_fd=descriptor)
         name.rename(path)
     except BaseException:
@@ -171,9 +168,9 @@ def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
 
 
 def _nameless(folder: Path) -> tuple[int, None] | None:
-    """Open a new file that has no name, which takes no room once its writer has ended.
+    """Open a file without a name, which vanishes with its writer; None if that is unsupported.
 
-    Nobody would look for what is hidden, as large as a backup, and there again each night.
+    A hidden file as large as a backup, left behind each night, would fill the disk unnoticed.
     """
     if not hasattr(os, "O_TMPFILE"):
         return None
@@ -192,7 +189,7 @@ def _hidden(path: Path) -> tuple[int, Path]:
 
 @contextmanager
 def new_folder(path: Path) -> Iterator[Path]:
-    """Make a folder where there is none; what was made for it goes again if its use fails."""
+    """Create a folder and its parents if needed; remove the new ones if the block raises."""
     made = [each for each in (path, *path.parents) if not each.exists()]
     try:
         path.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
@@ -205,22 +202,19 @@ def new_folder(path: Path) -> Iterator[Path]:
 
 
 def failure(error: lmdb.Error | OSError, path: Path) -> StorageFailed:
-    """Return what a failed write to a folder means to the replica."""
+    """Translate a failed write into DiskFull or StorageFailed."""
     text = str(error)
     is_full = isinstance(error, lmdb.DiskError | lmdb.MapFullError) or any(
         known in text for known in _NO_ROOM_TEXTS
     )
-    # A write that was cut short for lack of room is reported by LMDB as an input/output error.
+    # # LMDB reports a short write on a full disk as an I/O error.
     if is_full or free_bytes(path) < _ROOM_BYTES_MIN:
         return DiskFull(f"no room for a write in {path}: {text}")
     return StorageFailed(f"a write in {path} failed: {text}")
 
 
 def volume_bytes(path: Path) -> tuple[int, int]:
-    """Return the size of a volume, and what this process may still take of it.
-
-    Some tell no size, as some shares do: then no limit is known.
-    """
+    """Return a volume's size and the bytes available; unlimited if it reports no size."""
     status = unix.statvfs(path)
     if not status.f_blocks:
         return sys.maxsize, sys.maxsize
@@ -228,15 +222,15 @@ def volume_bytes(path: Path) -> tuple[int, int]:
 
 
 def free_bytes(path: Path) -> int:
-    """Return how much this process may still take of a volume."""
+    """Return the bytes available on a volume."""
     try:
         return volume_bytes(path)[1]
     except OSError:
-        return _ROOM_BYTES_MIN  # then nothing is known
+        return _ROOM_BYTES_MIN  # # unknown: do not claim that the disk is full
 
 
 def _lengthen(file: Path, length: int, length_max: int, damage: type[Damaged]) -> None:
-    """Make a file as long as it says that it is (rule 4)."""
+    """Extend a truncated file to its recorded length (rule 4)."""
     if length > length_max:
         raise damage(f"{file} is damaged: it cannot have {length} bytes")
     try:
@@ -260,12 +254,11 @@ class Environment:
     def open(
         cls, path: Path, *, map_bytes: int, locked: bool, durable: bool, damage: type[Damaged]
     ) -> "Environment":
-        """Open an environment, making it when it is not there.
+        """Open or create an environment.
 
-        `locked`: LMDB keeps a table of readers, so a read transaction may live as long as it likes,
-        and a write transaction must begin and end in the same thread. Without, any thread may end
-        it, but a read transaction survives one commit only.
-        `durable`: a commit returns when a power cut cannot undo it; else only after `flush`.
+        With `locked`, LMDB tracks readers: a read transaction may live for any time, and a write
+        transaction must end in the thread that began it. Without, any thread may end it, but a read
+        transaction survives only one commit. With `durable`, each commit flushes.
         """
         try:
             path.mkdir(FOLDER_MODE, exist_ok=True)
@@ -273,7 +266,7 @@ class Environment:
             environment = lmdb.open(
                 str(path),
                 map_size=map_bytes,
-                mode=FOLDER_MODE,  # files get it without the right to be executed
+                mode=FOLDER_MODE,  # # files get it without the execute bit
                 max_dbs=8,
                 max_readers=256,
                 max_spare_txns=2,
@@ -299,7 +292,7 @@ class Environment:
         return opened
 
     def database(self, name: bytes) -> Database:
-        """Open a named database; outside of transactions, when the environment is new."""
+        """Open or create a named database. No write transaction may be open."""
         with self.failing():
             return self._lmdb.open_db(name)
 
@@ -311,7 +304,7 @@ class Environment:
             raise self.failure(error) from error
 
     def read(self) -> Transaction:
-        """Begin a read transaction on what was committed last; what it returns is copied."""
+        """Begin a read transaction, which returns copies of the values."""
         try:
             return self._lmdb.begin()
         except lmdb.Error as error:
@@ -326,27 +319,27 @@ class Environment:
 
     @contextmanager
     def failing(self) -> Iterator[None]:
-        """Turn LMDB's errors into ours, for everything that is not a read."""
+        """Translate LMDB's errors with `failure`."""
         try:
             yield
         except lmdb.Error as error:
             raise self.failure(error) from error
 
     def failure(self, error: lmdb.Error) -> StorageError:
-        """Return what a failed write means to the replica."""
+        """Translate LMDB's error during a write into damage or StorageFailed."""
         if isinstance(error, _DAMAGE):
             return self._damage(f"{self.path} is damaged: {error}")
         return failure(error, self.path)
 
     def flush(self) -> None:
-        """Wait once for the device: all that was committed is durable."""
+        """Flush all commits."""
         try:
             self._lmdb.sync(True)  # noqa: FBT003 (positional in older versions)
         except lmdb.Error as error:
             raise self.failure(error) from error
 
     def sync(self) -> None:
-        """Make all that was committed durable, the names in the folder and its own included."""
+        """Flush all commits, the environment's folder and that folder's parent."""
         self.flush()
         sync_folder(self.path)
         sync_folder(self.path.parent)
@@ -357,7 +350,7 @@ class Environment:
         return int(self._lmdb.info()["last_pgno"]) + 1
 
     def reusable_bytes(self, transaction: Transaction, databases: Iterable[Database]) -> int:
-        """Bytes of pages that hold nothing: changes go there before the file gets longer."""
+        """Return the bytes of free pages, which LMDB uses before it extends the file."""
         used = sum(
             stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
             for stat in map(transaction.stat, databases)
@@ -366,7 +359,7 @@ class Environment:
 
     @property
     def map_space(self) -> tuple[int, int]:
-        """Bytes that the file may have at most, and how many of them are left."""
+        """The file's size limit, and how many bytes of it are left."""
         info = self._lmdb.info()
         most = int(info["map_size"])
         return most, most - (int(info["last_pgno"]) + 1) * self.page_bytes
@@ -377,6 +370,6 @@ class Environment:
         return int(self._lmdb.stat()["psize"])
 
     def close(self) -> None:
-        """Let go of the file; read transactions that are open end, no other may be."""
+        """Close the file and its read transactions. No write transaction may be open."""
         self.is_closed = True
         self._lmdb.close()

@@ -1,23 +1,22 @@
-"""What can go wrong with the disk, one class per situation; none of them is ever retried."""
+"""The errors of storage. None of them is ever retried."""
 
 
 class StorageError(Exception):
-    """Something is wrong with the data folder; the replica cannot go on as if nothing happened."""
+    """Something is wrong with the data folder, and the replica cannot ignore it."""
 
 
 class DataFolderError(StorageError):
-    """The data folder cannot be used by this replica; the text is one sentence for the operator."""
+    """This replica cannot use the data folder. The text is one sentence for the operator."""
 
 
 class LostLog(DataFolderError):  # noqa: N818 - says what happened
-    """The folder holds a tree, and no log beside it: that may lie on a volume of its own."""
+    """The folder holds a tree but no log; the log's volume may not be mounted."""
 
 
 class StorageFailed(StorageError):  # noqa: N818 - says what happened
-    """A write, a commit or an fsync failed; what is on the disk is known only after a restart.
+    """A write or a flush failed. The replica stops, and the next start finds what is on disk.
 
-    After a failed fsync the kernel may hold the lost pages for clean, so a second fsync that
-    succeeds proves nothing: the replica stops.
+    The kernel may treat the lost pages as clean, so a second flush that succeeds proves nothing.
     """
 
 
@@ -26,7 +25,7 @@ class DiskFull(StorageFailed):
 
 
 class Damaged(StorageError):  # noqa: N818 - says what happened
-    """A stored record is not what was written."""
+    """A stored record differs from what was written."""
 
 
 class DamagedEntry(Damaged):
@@ -38,7 +37,7 @@ class DamagedEntry(Damaged):
 
 
 class DamagedLog(Damaged):
-    """The log's own state is damaged: the folder counts as a wiped disk."""
+    """The log's pages or hard state are damaged: the folder counts as a lost disk."""
 
 
 class DamagedTree(Damaged):
@@ -46,8 +45,8 @@ class DamagedTree(Damaged):
 
 
 class SnapshotError(StorageError):
-    """A chunk is damaged, out of order or not of this format; the transfer begins again."""
+    """A chunk is damaged, out of order or of another format; the transfer restarts."""
 
 
 class TransferExpired(StorageError):  # noqa: N818 - says what happened
-    """A transfer held its view of the tree for too long; it begins again at a newer flush."""
+    """A transfer had to give up its view of the tree; it restarts from a newer checkpoint."""

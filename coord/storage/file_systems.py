@@ -1,7 +1,7 @@
-"""Which file systems are not fit for a data folder, and which one a folder is on.
+"""Warns of file systems that are unfit for a data folder.
 
-LMDB maps its files into memory and locks them; its documentation excludes remote file systems. A
-replica also needs a flush to mean that a write outlives the host's next start.
+LMDB maps and locks its files, and its documentation excludes remote file systems. A replica also
+needs flushed writes to survive a reboot.
 """
 
 import os
@@ -12,7 +12,7 @@ from typing import Final
 from coord.storage.environment import LOG
 
 SCRATCH: Final = "COORD_SCRATCH_DATA"
-"""With 1 in this variable the data may be lost, as those of a test: nothing is said of them."""
+"""A 1 in this variable turns the warnings off, as for tests."""
 
 _REMOTE: Final = "a remote file system: locks, flushes and mapped files are not reliable there"
 _UNFIT: Final = {
@@ -41,7 +41,7 @@ def doubts(data_dir: Path, environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def objection(kind: str) -> str:
-    """Say why a type of file system is not fit, as `fuse.sshfs`; "" when nothing is known."""
+    """Say why a type of file system, such as `fuse.sshfs`, is unfit; else ""."""
     return _UNFIT.get(kind.partition(".")[0], "")
 
 

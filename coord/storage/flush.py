@@ -1,26 +1,22 @@
-"""A flush: the changes of one memtable go into LMDB, all or none, beside a loop that must not stop.
+"""Writes a checkpoint: one memtable goes into LMDB atomically, while the loop keeps serving.
 
-What it costs, for 20,000 nodes among 1,000,000, beside a loop that never rests but makes calls of
-the system (`python -m benchmarks storage`; the commits are 7 µs a node in both):
+The loop does the puts, in slices. Another thread only begins and commits each transaction, because
+LMDB's binding releases the GIL around every put. Measured for 20,000 znodes among 1,000,000, beside
+a busy loop (`python -m benchmarks storage`; commits add 7 µs a znode to both):
 
-    all puts in another thread       21 to 77 µs of CPU a node, 1 to 17 s, pauses of 8 to 200 ms
-    puts by the loop in slices       15 µs of CPU a node, 0.3 to 0.5 s, no pause over 3 ms
+    all puts in another thread       21 to 77 µs of CPU a znode, 1 to 17 s, pauses of 8 to 200 ms
+    puts by the loop in slices       15 µs of CPU a znode, 0.3 to 0.5 s, no pause over 3 ms
 
-LMDB's binding gives the interpreter's lock away around every single put: the thread must then get
-it back from the loop, and each time both of them pay for a switch. So the loop puts, in slices of a
-length that the driver chooses, and another thread only begins and commits: two calls a transaction.
-LMDB wants a write transaction to begin and end in one thread, since its writer mutex belongs to a
-thread; that is so here, and the two threads take turns. (The loop could also commit without a sync
-and leave the sync to the thread. But the page that names the new state could then reach the disk
-before the state does, and LMDB, which has no checksums, would believe it after a power cut.)
+LMDB requires one thread to begin and end a write transaction. The loop cannot commit and leave only
+the flush to the thread: the meta page could then reach the disk first, and LMDB would trust it
+after a power cut.
 
-A transaction keeps the pages that it changes in memory until it commits: 80 MB for 20,000 nodes
-that lie far apart. Changes that are sure to need few pages, as new children with rising names, go
-into the tree in one transaction. Others are first written as they are, in sequence, to a journal
-(6 MB); the commit that completes it is the moment in which the flush has happened. Then the changes
-are folded into the tree, sorted, in transactions of bounded size, and the last one drops the
-journal. A start that finds a whole journal takes it for a frozen memtable and folds it again; every
-step may be repeated. A journal that is not whole is ignored and dropped by the next flush.
+A transaction keeps its changed pages in memory: 80 MB for 20,000 scattered znodes. Changes that
+surely touch few pages, such as new children with rising names, are one transaction. Other changes
+first go unsorted into a journal (6 MB), whose last commit makes the checkpoint durable. They are
+then merged into the tree in bounded transactions, and the last one drops the journal. A start that
+finds a complete journal merges it again. An incomplete journal is ignored, and the next checkpoint
+drops it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -43,54 +39,51 @@ from coord.storage.memtable import Memtable
 from coord.storage.tree_file import NAME_MAX, Checkpoint, NameBounds, PathKeys, TreeFile, value_of
 
 Change = tuple[bytes, bytes | None]
-"""A key, or the name of a child; then what is to stand there, or None for what was deleted."""
+"""A key or a child's name, and its new value; None deletes it."""
 Item = TypeVar("Item")
 Pair = TypeVar("Pair", bound=tuple[bytes, Any])
 
 _SLASH: Final = b"/"[0]
 _KEY: Final = itemgetter(0)
 _PAGE_SHARE: Final = 2000
-"""Bytes that share a page of 4 KiB at the least: half of it, after a split."""
+"""The fewest bytes that share a 4 KiB page: half of it, after a split."""
 _NODE_BYTES: Final = 40
-"""What a record takes there beside itself and its name: the rest of the key, checksum, headers."""
+"""What a record takes in a page beside its bytes and name: key prefix, checksum and headers."""
 
 
 class SortedChanges:
-    """The changes of one memtable in the order in which LMDB holds them, found little by little.
+    """Sorts the changes of a frozen memtable into LMDB's key order, in slices.
 
-    The memtable, which is frozen, has its changes in the order of time; put in the order of their
-    keys, those that share a page meet it in one go. Children of one parent lie together in
-    LMDB, and most often they come in the order of their names. So changes are gathered by parents,
-    and each family is sorted by itself.
+    Sorted puts touch each page once. Siblings are adjacent in LMDB and often arrive in order, so
+    the changes are grouped into families by parent, and each family is sorted by itself.
 
-    Every generator here yields nothing, or empty lists, where it has looked at, or sorted, `run` of
-    something and has nothing to show for it.
+    After each `run` items of work without a result, the generators yield None or empty lists.
     """
 
     def __init__(
         self, records: dict[bytes, bytes | None], keys: PathKeys, bounds: NameBounds, run: int
     ) -> None:
-        """`bounds` is of the tree as it is before. `gather` comes first; then `in_order`, once."""
+        """`bounds` describes the tree before the changes. Call `gather`, then `in_order` once."""
         self.records = records
-        """The changes in the order of time, by path or by the key of a row."""
+        """The changes in the order they were made, by path or row key."""
         self._keys = keys
         self._bounds = bounds
         self._run = run
         self.pages_max = 0
-        """Leaves of LMDB that have to be changed, at the most; known when all is gathered."""
+        """An upper bound of the LMDB leaves that change; valid after `gather`."""
         self._bytes = 0
         self._rows: list[Change] = []
-        # By parent: the names of its children that were changed, with their records.
+        # # By parent: name and record of each changed child.
         self._families: dict[bytes, list[Change]] = {}
 
     def gather(self) -> Iterator[None]:
-        """Find out which changes belong together, and how many pages they touch at the most.
+        """Group the changes, and compute `pages_max`.
 
-        New children behind all that LMDB has share their pages; every other change may have a page
-        of its own, and split it, and so may a name that is hashed in its key.
+        New children above all stored names share pages. Any other change, or a hashed name, may
+        touch and split a page of its own.
         """
         for items in slices(self.records.items(), self._run):
-            self._enter(items)
+            self._group(items)
             yield
         self.pages_max += 2 * len(self._rows) + self._bytes // _PAGE_SHARE
         for families in slices(self._families.items(), self._run):
@@ -100,16 +93,15 @@ class SortedChanges:
             yield
 
     def in_order(self, turn: int) -> Iterator[tuple[list[Change], list[Change]]]:
-        """Yield rows and nodes as LMDB is to hold them, about `turn` of them at a time."""
+        """Yield rows and znodes as LMDB stores them, about `turn` at a time."""
         for rows in _in_order(self._rows, self._run, turn):
             yield [(key, _stored(key, b"", value)) for key, value in rows], []
         for nodes in self._nodes(turn):
             yield [], nodes
 
-    def _enter(self, items: list[Change]) -> None:
-        """Enter rows as they are, and nodes by their names under their parents."""
+    def _group(self, items: list[Change]) -> None:
         families = self._families
-        below, family = b"/", None  # the family of the last change: most often the next one's, too
+        below, family = b"/", None  # # the last change's family is usually the next one's too
         size = 0
         for path, record in items:
             if record is not None:
@@ -131,7 +123,7 @@ class SortedChanges:
         self._bytes += size
 
     def _nodes(self, turn: int) -> Iterator[list[Change]]:
-        """Go through the families in the order of their keys, and through each by its names."""
+        """Yield the changed znodes in key order."""
         keys, families, run = self._keys, self._families, self._run
         order: list[tuple[bytes, bytes]] = []
         for parents in slices(families, run):
@@ -158,14 +150,14 @@ def _stored(key: bytes, name: bytes, record: bytes | None) -> bytes | None:
 
 
 def slices(items: Iterable[Item], size: int) -> Iterator[list[Item]]:
-    """Cut something into lists of bounded length."""
+    """Yield lists of up to `size` items."""
     rest = iter(items)
     while part := list(islice(rest, size)):
         yield part
 
 
 def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
-    """Sort pairs by their keys, which are all different, and yield so many of them at a time."""
+    """Sort pairs by their distinct keys, and yield `size` at a time."""
     runs: list[list[Pair]] = []
     for part in slices(pairs, run):
         part.sort(key=_KEY)
@@ -175,7 +167,7 @@ def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
     while len(runs) > 1:
         first, second, *rest = runs
         first += second
-        first.sort(key=_KEY)  # a sort finds the runs in its input
+        first.sort(key=_KEY)  # # Python's sort merges the sorted runs
         runs = [*rest, first]
         yield []
     for part in runs:
@@ -184,20 +176,20 @@ def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
 
 @frozen
 class FlushLimits:
-    """How finely a flush is cut."""
+    """The sizes of a checkpoint's steps."""
 
     pages: int = 4000
-    """Leaves, of 4 KiB, that a flush without a journal may change: all are in memory at once."""
+    """The most 4 KiB leaves that a checkpoint changes without a journal; all stay in memory."""
     records: int = 1000
-    """Changes in one transaction of the fold: each may cost a page."""
+    """Changes in one merge transaction; each may cost a page."""
     step_bytes: int = 4 << 20
     """Bytes of records in one transaction."""
     piece_bytes: int = 1900
-    """Of the journal; two pieces to a page: longer ones need runs of free pages, which are rare."""
+    """The size of a journal piece. Two fit a page; longer ones would need runs of free pages."""
     encode_bytes: int = 16 << 10
     """Bytes of records encoded at once."""
     turn: int = 32
-    """Puts between two looks at the clock: about 0.1 ms."""
+    """Puts between two reads of the clock: about 0.1 ms."""
     run: int = 512
     """Keys sorted at once: about 0.2 ms."""
 
@@ -211,11 +203,10 @@ _COUNT: Final = Struct(">I")
 
 
 class Flush:
-    """One flush under way.
+    """One checkpoint in progress. Any failure is fatal.
 
-    commit() in the flusher's thread, then fill() in the loop, again and again, until `is_done`;
-    never both at once, and commit() always in the same thread. It should not be the thread that
-    writes the log, which would wait for it. Then `TreeStore.finish`. Any failure is fatal.
+    Alternate `commit` in one worker thread with `fill` in the loop until `is_done`, then call
+    `TreeStore.finish`. The worker should not be the log's, whose writes would have to wait.
     """
 
     def __init__(
@@ -232,16 +223,16 @@ class Flush:
         self._changes = changes
         self._transaction: Transaction | None = None
         self._limits = limits
-        self._work = self._all()
+        self._work = self._steps()
         self._is_resumed = False
         self._is_exhausted = False
 
     def resume(self) -> None:
-        """Do no more than the fold, since the journal is whole."""
+        """Skip to the merge, because the journal is already complete."""
         self._is_resumed = True
 
     def commit(self) -> None:
-        """Make durable what was filled in and begin the next transaction; blocks on the disk."""
+        """Commit the filled transaction and begin the next one; blocks on the disk."""
         environment = self._file.environment
         if self._transaction is not None:
             environment.commit(self._transaction)
@@ -252,7 +243,7 @@ class Flush:
             self._transaction = environment.write()
 
     def fill(self, seconds: float) -> bool:
-        """Put for about so long; True when the next commit is due."""
+        """Do puts for about so many seconds; return True when a commit is due."""
         deadline = perf_counter() + seconds
         try:
             for is_commit_due in self._work:
@@ -266,28 +257,28 @@ class Flush:
         return True
 
     def write(self) -> None:
-        """Do all of it in this thread, where nobody waits."""
+        """Write the whole checkpoint in this thread."""
         self.commit()
         while not self.is_done:
             self.fill(inf)
             self.commit()
 
     def abort(self) -> None:
-        """Drop the transaction that is being filled; in the thread that commits."""
+        """Abort the open transaction. Call it in the thread that commits."""
         if self._transaction is not None:
             self._transaction.abort()
             self._transaction = None
 
-    def _all(self) -> Iterator[bool]:
+    def _steps(self) -> Iterator[bool]:
         for _ in self._changes.gather():
             yield False
         if self._is_resumed:
-            yield from self._fold()
+            yield from self._merge()
         elif self._changes.pages_max > self._limits.pages:
             yield from self._write_journal()
-            yield from self._fold()
+            yield from self._merge()
         else:
-            self._open.drop(self._file.journal, delete=False)  # one that never became whole
+            self._open.drop(self._file.journal, delete=False)  # # an incomplete one
             for _ in self._put_in_order():
                 yield False
             self._file.put_state(self._open, b"point", self.checkpoint.encode())
@@ -322,7 +313,7 @@ class Flush:
         if not self._open.put(key, with_checksum(key, piece), append=True, db=self._file.journal):
             raise DamagedTree("the tree's journal was not empty")
 
-    def _fold(self) -> Iterator[bool]:
+    def _merge(self) -> Iterator[bool]:
         limits = self._limits
         step_bytes = step_records = 0
         for count, size in self._put_in_order():
@@ -337,7 +328,7 @@ class Flush:
         self._open.drop(self._file.journal, delete=False)
 
     def _put_in_order(self) -> Iterator[tuple[int, int]]:
-        """Put or delete everything, a few records at a time: how many, and how many bytes."""
+        """Write all changes, a few at a time; yield the count and bytes of each batch."""
         file = self._file
         for rows, nodes in self._changes.in_order(self._limits.turn):
             size = self._put(rows, file.rows) + self._put(nodes, file.nodes)
@@ -366,7 +357,7 @@ class Flush:
 
 
 def _encoded(records: dict[bytes, bytes | None], size_min: int) -> Iterator[bytes]:
-    """Encode the records for the journal, some at a time."""
+    """Encode records for the journal, at least `size_min` bytes at a time."""
     parts: list[bytes] = []
     size = 0
     for name, record in records.items():
@@ -384,7 +375,7 @@ def _encoded(records: dict[bytes, bytes | None], size_min: int) -> Iterator[byte
 
 
 def read_journal(file: TreeFile, transaction: Transaction) -> Memtable | None:
-    """Return the memtable whose journal is whole but not yet folded; None when there is none."""
+    """Return the memtable in a complete journal that is not yet merged; else None."""
     count = file.get_state(transaction, b"journal")
     if count is None:
         return None

@@ -1,13 +1,6 @@
-"""The data folder of one replica: who may use it, and what lies in it.
+"""The data folder of one replica: its lock, its identity and its trees. See docs/storage.md.
 
-lock              held with flock while a process uses the folder
-identity.json     format version and replica id; written before anything else
-log/              the durable log (`log.py`)
-tree.N/           a tree (`tree.py`); the log names the one that counts: see `storage.py`
-lost-disks.json   which voters have come with another disk than the one that counts
-.addresses.json   the last IP addresses of the members' names; a cache
-
-Nothing is written to a folder that holds something else, unless a volume brings that by itself.
+coord writes nothing to a folder that holds foreign files, except those that a new volume has.
 """
 
 import json
@@ -29,29 +22,28 @@ from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.write_ahead import AHEAD
 
 FORMAT: Final = 2
-"""The layout of the folder; a folder with a greater number is refused. In the second one the log
-may be written ahead (`write_ahead`), which the first releases would not see."""
+"""The newest layout; a folder with a higher number is refused. Format 2 adds the write-ahead file,
+which the first release would ignore."""
 _FIRST_FORMAT: Final = 1
 
 LOCK: Final = "lock"
 IDENTITY: Final = "identity.json"
 _IDENTITY_UNFINISHED: Final = "identity.json.new"
-"""Of an earlier release, when its first start was cut short."""
+"""An interrupted first start of an earlier release leaves this file."""
 _TREE: Final = lazy_pattern(r"tree\.(\d+)")
 
 _LOST_DISKS: Final = "lost-disks.json"
 
-_BROUGHT: Final = lazy_pattern(
+_OF_NEW_VOLUME: Final = lazy_pattern(
     r"\..*|lost\+found|a?quota\.(user|group)|System Volume Information|\$RECYCLE\.BIN|myid"
 )
-"""What volumes, mounts and new home folders hold from the start, and ZooKeeper's number of a server
-that has never run."""
+"""What new volumes and home folders hold, and the `myid` of a ZooKeeper server that never ran."""
 _OF_ZOOKEEPER: Final = "version-2"
 
 
 @frozen
 class Identity:
-    """What a folder says of itself."""
+    """The content of `identity.json`."""
 
     format: int
     """Version of the layout, from 1."""
@@ -70,16 +62,16 @@ class DataFolder:
 
     @classmethod
     def open(cls, path: Path, replica_id: int) -> "DataFolder":
-        """Lock the folder, which is made when it is not there, and check whose it is."""
+        """Create the folder if needed, lock it, and check its identity."""
         with _usable(path):
             if not path.exists():
                 path.mkdir(FOLDER_MODE, parents=True)
                 sync_folder(path.parent)
-            _refuse_strangers(path, replica_id)
+            _refuse_foreign(path, replica_id)
             lock = _locked(path)
         try:
             with _usable(path):
-                _try_files(path)
+                _require_writable(path)
             identity = _read_identity(path, replica_id)
             if identity is None:
                 identity = Identity(_FIRST_FORMAT, replica_id)
@@ -93,31 +85,31 @@ class DataFolder:
 
     @property
     def replica_id(self) -> int:
-        """Whose folder it is."""
+        """The replica that owns the folder."""
         return self._identity.replica
 
     def bring_up_to_date(self) -> None:
-        """Refuse the folder to releases that do not know its newest layout."""
+        """Raise the folder's format to the newest, which older releases refuse."""
         if self._identity.format < FORMAT:
-            self._refuse_another()
+            self._refuse_replaced()
             newest = Identity(FORMAT, self.replica_id)
             _write_identity(self.path, newest)
             self._identity = newest
 
     @property
     def log_path(self) -> Path:
-        """Where the log lies."""
+        """The log's folder."""
         return self.path / LOG
 
     def tree_path(self, name: str) -> Path:
-        """Return where the tree of this name lies."""
+        """Return the folder of a tree."""
         if not _TREE.fullmatch(name):
             raise ValueError(f"not the name of a tree: {name!r}")
         return self.path / name
 
     def trees(self) -> list[str]:
-        """Return the names of all trees there are, whole or not."""
-        self._refuse_another()
+        """Return the names of all trees, including unfinished ones."""
+        self._refuse_replaced()
         return sorted(entry.name for entry in self.path.iterdir() if _TREE.fullmatch(entry.name))
 
     def new_tree(self) -> str:
@@ -126,7 +118,7 @@ class DataFolder:
 
     def remove_tree(self, name: str) -> None:
         """Remove a tree that the log does not name."""
-        self._refuse_another()
+        self._refuse_replaced()
         try:
             shutil.rmtree(self.tree_path(name))
         except FileNotFoundError:
@@ -136,14 +128,14 @@ class DataFolder:
         sync_folder(self.path)
 
     def remove_trees(self, named: str | None, *, but_newer: bool = False) -> None:
-        """Remove all trees but the one that the log names; `but_newer`: and those made after it."""
+        """Remove all trees but the named one; `but_newer` also keeps those created after it."""
         for name in self.trees():
             is_newer = named is not None and _number(name) > _number(named)
             if name != named and not (but_newer and is_newer):
                 self.remove_tree(name)
 
-    def _refuse_another(self) -> None:
-        """Raise StorageFailed if the path leads elsewhere by now: trees there are not ours."""
+    def _refuse_replaced(self) -> None:
+        """Raise StorageFailed if the path no longer leads to the folder that was opened."""
         with suppress(OSError):
             if os.path.samestat(self._opened, self.path.stat()):
                 return
@@ -153,14 +145,14 @@ class DataFolder:
         )
 
     def close(self) -> None:
-        """Let others use the folder; may be repeated."""
+        """Release the lock; may be repeated."""
         if self._lock >= 0:
             os.close(self._lock)
             self._lock = -1
 
 
 def replica_of(path: Path) -> int:
-    """Return whose data folder it is; DataFolderError when it is none."""
+    """Return the id of the replica that owns a data folder; raises DataFolderError."""
     identity = _read_identity(path, None)
     if identity is None:
         _refuse_lost_identity(path, None)
@@ -169,7 +161,7 @@ def replica_of(path: Path) -> int:
 
 
 def identity_command(path: Path, replica_id: int | None) -> str:
-    """Return a shell's command that writes a folder's identity anew; None: ID stands for the id."""
+    """Return a shell command that rewrites a folder's identity; None gives the placeholder ID."""
     layout = FORMAT if os.path.exists(path / LOG / AHEAD) else _FIRST_FORMAT
     text = f'{{"format": {layout}, "replica": {replica_id or "ID"}}}'
     return f"echo '{text}' > {shlex.quote(str(path / IDENTITY))}"
@@ -183,9 +175,9 @@ def _way_to_identity(path: Path, replica_id: int | None) -> str:
 
 
 def _refuse_lost_identity(path: Path, replica_id: int | None) -> None:
-    """Refuse a folder without its identity that holds a tree, and say how to mend it.
+    """Refuse a folder that holds a tree but no identity, and say how to repair it.
 
-    A log alone is another case: it has a volume of its own, and that of the rest is missing.
+    A log without a tree is another case: the log's volume is mounted, and the folder's is not.
     """
     if any(file.stat().st_size for file in path.glob(f"tree.*/{DATA}")):
         raise DataFolderError(
@@ -195,20 +187,20 @@ def _refuse_lost_identity(path: Path, replica_id: int | None) -> None:
 
 
 def give_to_owner(path: Path) -> None:
-    """Let what root has made in a folder belong to the owner of that folder: a service goes on."""
+    """When run as root, give the files in a folder to the folder's owner, who runs the service."""
     if unix.geteuid() or not path.exists():
         return
     owner = path.stat()
     for part in path.iterdir() if owner.st_uid else ():
-        if not _BROUGHT.fullmatch(part.name):
+        if not _OF_NEW_VOLUME.fullmatch(part.name):
             for made in (part, *part.rglob("*")):
-                with suppress(OSError):  # as on some shares: the next start says what it cannot use
+                with suppress(OSError):  # # some shares refuse; the next start then names the file
                     unix.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 @contextmanager
 def _usable(path: Path) -> Iterator[None]:
-    """Say in one sentence what the system has against a folder."""
+    """Turn an OSError into a DataFolderError that names the cause."""
     try:
         yield
     except OSError as error:
@@ -220,14 +212,11 @@ def _usable(path: Path) -> Iterator[None]:
         ) from error
 
 
-def _try_files(path: Path) -> None:
-    """Raise OSError for a file that cannot be written, as after a start or a copy by root.
-
-    What lies beside log and trees may be somebody else's.
-    """
+def _require_writable(path: Path) -> None:
+    """Raise OSError if a file of the log or a tree is not writable, as after a start by root."""
     trees = [part for part in path.iterdir() if _TREE.fullmatch(part.name)]
     for folder in (path / LOG, *trees):
-        for name in _not_brought(folder) if folder.exists() else ():
+        for name in _contents(folder) if folder.exists() else ():
             if (folder / name).is_file():
                 os.close(os.open(folder / name, os.O_RDWR))
 
@@ -237,7 +226,6 @@ def _number(tree: str) -> int:
 
 
 def _locked(path: Path) -> int:
-    """Return the descriptor that holds the lock."""
     lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
@@ -250,15 +238,16 @@ def _locked(path: Path) -> int:
     return lock
 
 
-def _refuse_strangers(path: Path, replica_id: int) -> None:
-    """Refuse a folder that holds something, and does not say that it is coord's."""
-    strangers = _not_brought(path) - {LOCK, _IDENTITY_UNFINISHED}
-    if strangers == {LOG} and (path / LOG).is_dir() and not _not_brought(path / LOG):
-        return  # a new volume for the log: without a tree beside it there is none to be lost
-    if not strangers or (path / IDENTITY).exists():  # last: another process may begin here now
+def _refuse_foreign(path: Path, replica_id: int) -> None:
+    """Refuse a folder that is not empty and has no identity."""
+    foreign = _contents(path) - {LOCK, _IDENTITY_UNFINISHED}
+    if foreign == {LOG} and (path / LOG).is_dir() and not _contents(path / LOG):
+        return  # # a new volume for the log; there is no tree, so no log was lost
+    # # checked last: another process may be starting
+    if not foreign or (path / IDENTITY).exists():
         return
     _refuse_lost_identity(path, replica_id)
-    if _OF_ZOOKEEPER in strangers:
+    if _OF_ZOOKEEPER in foreign:
         raise DataFolderError(
             f"The folder {path} holds the data of a ZooKeeper server ({_OF_ZOOKEEPER}), which coord"
             " leaves alone: name another folder, and bring the data with `coord import`."
@@ -269,17 +258,17 @@ def _refuse_strangers(path: Path, replica_id: int) -> None:
     )
     raise DataFolderError(
         f"The folder {path} is not empty and is not a data folder of coord"
-        f" (it holds {min(strangers)!r}).{rest if LOG in strangers else ''}"
+        f" (it holds {min(foreign)!r}).{rest if LOG in foreign else ''}"
     )
 
 
-def _not_brought(path: Path) -> set[str]:
-    """Return the names in a folder but for what a new volume holds."""
-    return {entry.name for entry in path.iterdir() if not _BROUGHT.fullmatch(entry.name)}
+def _contents(path: Path) -> set[str]:
+    """Return the names in a folder, except those that a new volume has."""
+    return {entry.name for entry in path.iterdir() if not _OF_NEW_VOLUME.fullmatch(entry.name)}
 
 
 def _read_identity(path: Path, expected: int | None) -> Identity | None:
-    """Return what the folder says of itself; None when it is new."""
+    """Return the folder's identity; None if the file is missing."""
     try:
         text = (path / IDENTITY).read_bytes()
     except FileNotFoundError:
@@ -295,7 +284,6 @@ def _read_identity(path: Path, expected: int | None) -> Identity | None:
 
 
 def _write_identity(path: Path, identity: Identity) -> None:
-    """Mark a folder, durably and at once."""
     try:
         with whole_file(path / IDENTITY) as file:
             file.write(json.dumps(attrs.asdict(identity)).encode())
@@ -306,7 +294,6 @@ def _write_identity(path: Path, identity: Identity) -> None:
 
 
 def _check_identity(path: Path, identity: Identity, replica_id: int) -> None:
-    """Refuse a folder that this replica must not use."""
     if identity.format > FORMAT:
         raise DataFolderError(
             f"The data folder {path} has format {identity.format}, written by a newer coord;"
@@ -320,17 +307,17 @@ def _check_identity(path: Path, identity: Identity, replica_id: int) -> None:
 
 
 Disks = frozenset[tuple[int, int]]
-"""Replicas, each with the number that its disk was born with."""
+"""Pairs of replica id and disk id."""
 
 
 def remember_lost_disks(folder: Path, lost: Disks) -> None:
-    """Write them down, durably: who has seen those of all others knows that its own is the last."""
+    """Record durably which voters have lost their disks: see `founding.rescue_last_disk`."""
     with whole_file(folder / _LOST_DISKS) as file:
         file.write(json.dumps(sorted(lost)).encode())
 
 
 def lost_disks(folder: Path) -> Disks:
-    """Return those that were written down; none where that cannot be read."""
+    """Return the recorded disks; none if the file is missing or unreadable."""
     try:
         found = json.loads((folder / _LOST_DISKS).read_bytes())
         return frozenset((int(replica), int(birth)) for replica, birth in found)

@@ -1,11 +1,10 @@
-"""A new ensemble that begins with a state which is there: that of a backup, or of a last survivor.
+"""Founds a new ensemble from an existing state: a backup, or the folder of a last survivor.
 
-The state goes into a tree that no log names yet. One transaction of the log then names it, sets the
-place behind which the log goes on, and with it the first configuration: before that moment the
-folder is what it was, after it it belongs to the new ensemble. This replica is the only voter. The
-others start with empty folders, fetch the state, and vote when they have it.
+The state goes into a tree that the log does not name yet. One log transaction then names the tree
+and sets the log's base and the first configuration, so the switch is atomic. This replica is the
+only voter. The others start with empty folders, fetch the state, and then become voters.
 
-What was before a rescue is kept inside the folder, as a data folder of its own.
+A rescue keeps the old log and tree in a subfolder, which is a data folder itself.
 """
 
 import secrets
@@ -45,26 +44,26 @@ from coord.storage.folder import IDENTITY, Disks, lost_disks
 from coord.storage.offline import let_go, open_stopped
 from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
-from coord.storage.tree_file import TAG_AT, record_behind_name
+from coord.storage.tree_file import record_in
 
 KEPT: Final = "before-rescue"
-"""Of the subfolder that a rescue leaves; the number of the old ensemble follows."""
+"""The name of that subfolder; the old ensemble's number follows."""
 
 
 @frozen
 class NewEnsemble:
-    """The ensemble that is to begin."""
+    """The ensemble to found."""
 
     replica: int
-    """Whose data folder it is."""
+    """The replica that owns the data folder."""
     members: tuple[EnsembleMember, ...]
-    """All that there shall be."""
+    """All intended members."""
     super_digest: str | None
-    """Of the super user; None for that of the state."""
+    """The super user's digest; None keeps the state's."""
     ttl: bool = False
-    """Whether znodes may have a time to live, also where the state does not say so."""
+    """True allows znodes with a time to live, even if the state does not."""
     digest_algorithms: Algorithms = ()
-    """What passwords are hashed with; none: what the state names."""
+    """The hash algorithms for passwords; empty keeps the state's."""
 
 
 def restore(
@@ -75,11 +74,11 @@ def restore(
     later: Callable[[TreeStore], None] | None = None,
     warn: Callable[[str], None] = lambda _sentence: None,
 ) -> BackupSummary:
-    """Found an ensemble with the state in a backup, in an empty data folder.
+    """Found an ensemble from a backup, in an empty data folder.
 
-    `progress` is told how many records are read. `later` may bring the state forward, and flush it.
-    `warn` is told of passwords that may fit their ACLs no longer.
-    Raises StorageError; then the folder is as empty as before.
+    `progress` gets the number of records read. `later` may apply more entries and write a
+    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs. After a
+    StorageError the folder is still empty.
     """
     replica = founding.replica
     storage = Storage.open(path, replica)
@@ -94,7 +93,7 @@ def restore(
         try:
             for reading, nodes, rows in read(file):
                 target.put(nodes, rows)
-                sizes.update(*(hash_sizes(_acl_in(key, stored)) for key, stored in nodes))
+                sizes.update(*(hash_sizes(acl_of(record_in(*node))) for node in nodes))
                 progress(reading.records, reading.summary)
             target.finish(reading.checkpoint)
             if later is not None:
@@ -111,12 +110,8 @@ def restore(
         let_go(storage)
 
 
-def _acl_in(key: bytes, stored: bytes) -> bytes:
-    return acl_of(record_behind_name(stored) if key[TAG_AT] else stored)
-
-
 def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> str:
-    """Say which ACLs of a backup no password may fit; "" if there are none."""
+    """Return a warning if passwords may not match the backup's ACLs; else ""."""
     if not sizes or set(used) <= set(stored) or set(stored) <= set(used):
         return lockout(sizes, used)
     return (
@@ -134,41 +129,42 @@ def _bring_forward(path: Path, later: Callable[[TreeStore], None]) -> None:
 
 @frozen
 class Survivor:
-    """What a rescue would go on with."""
+    """The state that a rescue would continue from."""
 
     configuration: Configuration
-    """That of the ensemble that has lost its quorum."""
+    """The configuration of the ensemble that has lost its quorum."""
     replica: int
-    """Whose folder it is."""
+    """The replica that owns the folder."""
     epoch: int
-    """Whose history the log is. That of a later one has all that was committed, be it shorter."""
+    """The log's current epoch. A log of a later epoch has all committed entries, even if
+    shorter."""
     last_index: int
-    """The last entry of the log: what the others committed after it is lost."""
+    """The log's last entry. Anything that the others committed after it is lost."""
     commit_index: int
     """Entries up to here were known to be committed."""
     zxid: int
-    """The last operation that survives, if what follows the commit index is counted."""
+    """The last operation that survives, including uncommitted entries."""
     time_ms: int
-    """When that was."""
+    """The time of that operation."""
     sessions: int
     """How many sessions end."""
     ephemerals: int
-    """How many znodes go with them."""
+    """How many ephemeral znodes end with them."""
     damaged_index: int | None
-    """The entry that would be the next one, if it were not damaged."""
+    """The next entry, if the log ends early because that entry is damaged."""
 
 
 class Rescue:
     """The data folder of a last survivor, locked until `close`."""
 
     def __init__(self, path: Path, *, may_lack_entries: bool = False) -> None:
-        """Look at what it holds, and change nothing; raises StorageError.
+        """Read the folder's state without changing it; raises StorageError.
 
-        `may_lack_entries`: where one of the log is damaged, those before it are enough.
+        `may_lack_entries` accepts a log that ends at a damaged entry.
         """
         self._storage = storage = open_stopped(path, may_lack_entries=may_lack_entries)
         try:
-            # In memory alone: what was not committed must not get into this tree.
+            # # In memory only: uncommitted entries must not reach this tree's file.
             state = AppliedState(storage.tree)
             state.apply_log(storage.log, storage.log.last_index)
             machine = state.machine
@@ -196,7 +192,7 @@ class Rescue:
         kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
         name = folder.new_tree()
         try:
-            shutil.rmtree(kept, ignore_errors=True)  # of a rescue that did not come to its end
+            shutil.rmtree(kept, ignore_errors=True)  # # left by an interrupted rescue
             for part in (kept, kept / LOG, kept / before, folder.tree_path(name)):
                 part.mkdir(FOLDER_MODE)
             _copy(folder.path / IDENTITY, kept / IDENTITY)
@@ -215,14 +211,14 @@ class Rescue:
         return kept
 
     def close(self) -> None:
-        """Let go of the folder."""
+        """Close the folder."""
         let_go(self._storage)
 
 
 def rescue_last_disk(path: Path) -> Path | None:
-    """Rescue a folder whose disk is known to be the last one of its ensemble.
+    """Rescue a folder if all other voters are known to have lost their disks.
 
-    Returns the folder that keeps the old state; None when others may still have theirs.
+    Returns the subfolder with the old state; None if no rescue was done.
     """
     lost = lost_disks(path)
     if not lost:
@@ -245,10 +241,7 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
 
 
 def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
-    """Let the log begin with a tree that is there, as the state of a new ensemble.
-
-    Returns the settings that the tree had.
-    """
+    """Make a tree the state of a new ensemble; return the settings that the tree had before."""
     log, replica = storage.log, storage.folder.replica_id
     tree = TreeStore.open(storage.folder.tree_path(name))
     try:
@@ -268,10 +261,12 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
             ensemble=ensemble_number(time_ms, secrets.randbits(CHANCE_BITS), old.ensemble),
             settings=jute.encode(settings),
             quorums="majority",
-            members=tuple(_placed(member, replica, log.disk_id) for member in founding.members),
+            members=tuple(
+                _in_first_role(member, replica, log.disk_id) for member in founding.members
+            ),
         )
         encoded = configuration.encode()
-        # As if an entry had brought it: no log of the old ensemble has this chain.
+        # # The position of an imaginary entry, so that no log of the old ensemble has this chain.
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
         refound(tree, configuration, time_ms)
         flush_all(tree, point, encoded)
@@ -282,8 +277,8 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
     return before
 
 
-def _placed(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:
-    """Return a member as it is at the beginning: this replica votes, the other voters will."""
+def _in_first_role(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:
+    """Return a member in its first role: this replica votes, and the other voters are learners."""
     if member.id == replica:
         return attrs.evolve(member, disk_id=disk_id, role=MemberRole.VOTER)
     is_observer = member.role == MemberRole.OBSERVER
@@ -292,10 +287,10 @@ def _placed(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMembe
 
 
 def _link(source: Path, target: Path) -> None:
-    """Give the old tree another name: nobody writes to it once the log names another one."""
+    """Link the old tree's file. Nobody writes to it once the log names another tree."""
     try:
         target.hardlink_to(source)
-    except OSError:  # some file systems, as those of shares, have no such links
+    except OSError:  # # some file systems have no hard links
         _copy(source, target)
 
 

@@ -1,31 +1,26 @@
-"""The durable log: entries, the hard state, and what else a replica must never forget.
+"""The durable log: entries, hard state and the name of the valid tree. See docs/storage.md.
 
 Rules
 
-1. One write becomes durable as a whole or not at all, whatever it holds: a new history and the
-   epoch that it belongs to, say.
-2. Entries stand at consecutive indexes: `base.index + 1 .. last_index`.
-3. What is trimmed is dropped a little with every transaction, never much at once.
-4. Every transaction writes the hard state with its own number, and ends with one flush: `recovery`.
-   A small write may do without one, and go into the next: `write_ahead`. Readers see no difference.
-5. The log is shown up to the first entry that is damaged (`find_damage`); what is behind that
-   stays on the disk until other entries take its place, for the damage may be mended.
+1. A write is atomic, even if it holds a new history and its epoch.
+2. Entries have consecutive indexes: `base.index + 1 .. last_index`.
+3. Each transaction trims a bounded number of entries.
+4. Each transaction stores the hard state with the transaction's number, and ends with one flush. A
+   small write may be a frame of the write-ahead file instead. Readers see no difference.
+5. Readers see the log up to the first damaged entry (`find_damage`). The hidden entries stay on
+   disk until others replace them, because the disk may be repaired.
 
-How a write is made. Each call into LMDB gives the interpreter's lock away; taking it back beside a
-busy loop may cost a switch interval. So the loop itself puts (`stage`) and another thread, or the
-loop when nothing else waits, makes one call: `commit`. Beside a busy loop a write of one entry then
-takes 0.25 ms (99 %: 1.1 ms), and 0.36 ms (3.8 ms) when the thread does all of it. Then the loop
-shows what was committed (`finish`), so that nothing changes under it between two looks.
+A write has three steps. The loop calls `stage`, which does the puts. A thread calls `commit`, or
+the loop does if it is idle. The loop then calls `finish`, which makes the write visible. The puts
+stay in the loop because each LMDB call releases the GIL: beside a busy loop, one entry takes 0.25
+ms (99 %: 1.1 ms) this way, and 0.36 ms (3.8 ms) if the thread does everything.
 
-Small writes that go ahead may be under way together, and are shown in their order. A transaction is
-under way alone: `stage` refuses what would have to wait.
+Several frames may be in flight, and become visible in order. A transaction is in flight alone.
 
-So that any thread may commit, the environment is opened without LMDB's own locks. Their two jobs
-are done here: there is one writer at a time (`stage` sees to it; the data folder is locked against
-other processes), and no reader is too old. LMDB reuses a page in transaction N only if neither
-N - 1 nor N - 2 can see it; our reader sees N - 1 while N is made, and is renewed before N + 1
-begins, never while a commit is under way, when it could read half of the page that names the newest
-state.
+LMDB's own locks are off, so that any thread may commit. `stage` admits one writer at a time. The
+read transaction is never too old: transaction N reuses only pages that neither N - 1 nor N - 2 can
+see, and the reader is renewed before N + 1 begins. It is never renewed during a commit, when it
+could read half a meta page.
 """
 
 import os
@@ -57,31 +52,25 @@ from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
 
 MAP_BYTES: Final = 1 << 38
-"""Addresses set aside; the log is trimmed long before."""
+"""Reserved address space; the log is trimmed long before it is used up."""
 REASON_BYTES_MAX: Final = 500
-"""Of why a tree is not to be trusted: what the log holds beside its entries fits into one page."""
+"""Limits the reason for distrusting a tree, so that the log's small records fit into one page."""
 TRIM_MAX: Final = 200
-"""Entries dropped with one transaction at most, beside as many as it brings: about 0.2 ms."""
+"""A transaction trims at most so many entries (0.2 ms), plus as many as it takes from frames."""
 
 _index: Final = records.INDEX.pack
 
 
 @record
 class _State:
-    """What the log holds beside the entries, and where they begin and end."""
+    """Everything in the log but its entries. The properties of `DurableLog` explain the fields."""
 
     hard: HardState = NOTHING_STORED
-    """As stored last."""
     base: LogPosition = ORIGIN
-    """Just below the first entry."""
     last_index: int = 0
-    """The last entry; the base when there is none."""
     tree: str | None = None
-    """The tree that counts; None before the first start is over."""
     distrust: str = ""
-    """Why the tree must not be used; empty: it may."""
     configuration: bytes = b""
-    """A configuration in force at the base or later, and committed; b"" when none is known."""
 
 
 @record
@@ -98,18 +87,15 @@ class RecoveredLog:
     """How many flushed frames are missing among them."""
 
 
-def _begin_start(environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
-    """Raise the start counter durably; in a new folder, draw its disk id.
-
-    What was written ahead goes into the same transaction.
-    """
-    # In a new folder each is a transaction of its own; nothing counts there before the last flush.
+def _write_start(environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
+    """Write the transaction of a start: replayed frames, a new secret, the start number."""
+    # # In a new folder each call is a transaction. The flush mark is 0 until the last flush.
     values = environment.database(b"state")
     entries = environment.database(b"entries")
     transaction = environment.write()
     number = transaction.id()
     with environment.failing():
-        for name, change in ((b"birth", records.born), (b"start", records.raised)):
+        for name, change in ((b"birth", records.disk_id), (b"start", records.next_start)):
             stored = records.verified_record(name, transaction.get(name, db=values))
             value = change(None if stored is None else records.number(stored))
             transaction.put(name, with_checksum(name, records.NUMBER.pack(value)), db=values)
@@ -147,7 +133,6 @@ def _append_damaged(
 
 
 def _append(transaction: Transaction, database: Database, entries: Iterable[LogEntry]) -> None:
-    """Put entries behind all that are there."""
     for entry in entries:
         key = _index(entry.index)
         value = records.packed_entry(entry)
@@ -158,8 +143,8 @@ def _append(transaction: Transaction, database: Database, entries: Iterable[LogE
 class DurableLog:
     """The log of one replica; implements `LogReader`.
 
-    `commit` may run in any thread, for writes ahead in several at once. All the rest belongs to the
-    loop's thread, and may be used meanwhile; only `write` and the naming calls have to come after.
+    `commit` may run in any thread, and for frames in several at once. All other methods belong to
+    the loop's thread. Those that write a transaction need all commits to have ended.
     """
 
     def __init__(self, environment: Environment, mark: FlushMark, damaged_frames: int) -> None:
@@ -174,31 +159,31 @@ class DurableLog:
         self._state = self._stored_state()
         """What readers see."""
         self._hidden_last = 0
-        """The last entry on the disk, when it lies behind a damaged one; else 0."""
+        """The last entry on disk if entries are hidden (rule 5); else 0."""
 
         self._transaction: Transaction | None = None
-        """The one under way: begun, and not shown yet."""
+        """The transaction in flight: begun, and not yet visible."""
         self._transaction_number = 0
         self._next_state = self._state
-        """What the log holds once that is committed."""
+        """The state after that transaction."""
         self._has_large_record = False
-        """Whether it puts one that has pages of its own (rule 5 of `recovery`)."""
+        """Whether that transaction puts a record on overflow pages, and so must flush the mark."""
         self._is_committed = False
-        """Set by the thread that committed it, taken by the loop: see `finish`."""
+        """The committing thread sets this, and `finish` clears it."""
 
         self.writes_ahead = False
-        """Whether small writes go to the file beside LMDB: see `write_ahead`."""
+        """Whether small writes go to the write-ahead file."""
         cycle = Cycle(self._reader.id(), self._value(b"ahead") or b"")
         self._ahead = WriteAhead(environment.path, cycle)
         self._states_ahead: deque[_State] = deque()
-        """What the log holds after each of the writes ahead that are under way."""
-        self._noted = cycle.number, 0
-        """What `flushed` was told last: see `note`."""
+        """The state after each frame in flight."""
+        self._marked = cycle.number, 0
+        """The flush mark as last written."""
 
         self.disk_id = records.number(self._value(b"birth"))
-        """Random, positive, made with the folder: it tells a wiped disk from the old one."""
+        """Random and positive. It tells a wiped disk from the old one."""
         self.start = records.number(self._value(b"start"))
-        """Rises with every opening: above that of any folder which this one replaces."""
+        """The number of this start; higher than any start of a folder that this one replaces."""
 
     @classmethod
     def open(cls, path: Path, found: RecoveredLog) -> "DurableLog":
@@ -212,7 +197,7 @@ class DurableLog:
                 path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedLog
             )
             closed_on_failure.callback(environment.close)
-            _begin_start(environment, mark, found)
+            _write_start(environment, mark, found)
             log = cls(environment, mark, found.damaged_frames)
             closed_on_failure.pop_all()
         return log
@@ -224,7 +209,7 @@ class DurableLog:
 
     @property
     def base(self) -> LogPosition:
-        """The place just below the first entry that is kept; ORIGIN when nothing was trimmed."""
+        """The position just before the first entry; ORIGIN if nothing was trimmed."""
         return self._state.base
 
     @property
@@ -234,27 +219,27 @@ class DurableLog:
 
     @property
     def settled_index(self) -> int:
-        """Index of the last entry that is no vote behind the log (`consensus.fast_path`)."""
+        """Index of the last entry, not counting the fast path's votes (`consensus.fast_path`)."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property
     def tree(self) -> str | None:
-        """Name of the tree that counts; None before the first start is over."""
+        """Name of the valid tree; None during the first start."""
         return self._state.tree
 
     @property
     def distrust(self) -> str:
-        """Why the tree must not be used; empty when it may be."""
+        """Why the tree must not be used; "" if it may."""
         return self._state.distrust
 
     @property
     def configuration(self) -> bytes:
-        """A committed configuration, not older than the base's; b"" when none had to be kept."""
+        """A committed configuration, not older than the base; b"" if none had to be kept."""
         return self._state.configuration
 
     @property
     def reusable_bytes(self) -> int:
-        """Bytes of its pages that hold nothing, as those of what was trimmed."""
+        """Bytes of free pages in the file."""
         try:
             return self._environment.reusable_bytes(self._reader, (self._values, self._entries))
         except lmdb.Error as error:
@@ -263,24 +248,23 @@ class DurableLog:
     def write(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
     ) -> None:
-        """Make some Persists durable in one transaction: stage, commit and finish."""
+        """Stage, commit and finish one write."""
         if self.stage(persists, trim_to, configuration):
             self.commit()
         self._finish_all()
 
     @property
     def under_way(self) -> int:
-        """Writes that were staged and are not shown yet."""
+        """How many writes are staged and not yet visible."""
         return len(self._states_ahead) + (self._transaction is not None)
 
     def stage(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
     ) -> bool:
-        """Put some Persists into the next write; only `commit` makes them durable.
+        """Prepare the next write; return False if it must wait for the writes in flight.
 
-        False if they have to wait until the writes under way are over. Entries up to `trim_to` may
-        be dropped; `configuration` is that of the tree, which stands there or later: without it, a
-        log that lost its tree would not know who counts. Nothing is trimmed by a write ahead.
+        A transaction may trim entries up to `trim_to`. It then stores `configuration`, which is the
+        tree's: a replica that loses its tree must still know the members.
         """
         self.finish()
         has_backlog = trim_to is not None and trim_to - self.base.index > 2 * TRIM_MAX
@@ -300,10 +284,7 @@ class DurableLog:
         return True
 
     def commit(self) -> None:
-        """Make durable what was staged; blocks on the disk, in any thread. Then `finish`.
-
-        Of several writes ahead, one for each call.
-        """
+        """Make one staged write durable; blocks on the disk."""
         transaction = self._transaction
         if transaction is None:
             self._ahead.flush()
@@ -320,9 +301,9 @@ class DurableLog:
         self._is_committed = True
 
     def finish(self) -> None:
-        """Show what was committed; until then readers see what was there before."""
+        """Make the committed writes visible to readers."""
         if self._is_committed:
-            self._transaction = None  # not before: what follows builds on what is shown here
+            self._transaction = None  # # only now: the next write builds on this state
             self._reader.abort()
             self._reader = self._environment.read()
             self._ahead.follow(self._transaction_number)
@@ -331,19 +312,19 @@ class DurableLog:
             self._state = self._states_ahead.popleft()
 
     def note(self) -> None:
-        """Note that this was flushed: when all who wait for it have been told."""
+        """Update the flush mark. Call it after the acknowledgements have been sent."""
         flushed = self._ahead.cycle.number, self._ahead.count
-        if flushed != self._noted:
-            self._noted = flushed
+        if flushed != self._marked:
+            self._marked = flushed
             self._mark.write(*flushed)
 
     def write_ahead(self) -> None:
-        """Do so from now on, though older releases do not see it; may run in any thread."""
+        """Send small writes to the write-ahead file from now on; may run in any thread."""
         self._ahead.open()
         self.writes_ahead = True
 
     def name_tree(self, name: str) -> None:
-        """Say durably which tree counts, and is to be trusted."""
+        """Record durably which tree is valid."""
         transaction = self._begin()
         self._put(transaction, b"tree", name.encode())
         self._put(transaction, b"distrust", b"")
@@ -351,7 +332,7 @@ class DurableLog:
         self._complete(transaction)
 
     def distrust_tree(self, reason: str, configuration: bytes) -> None:
-        """Say durably that the tree must not be used any more, until another one is named."""
+        """Record durably that the tree must not be used, until another one is named."""
         transaction = self._begin()
         self._put(transaction, b"distrust", reason.encode()[:REASON_BYTES_MAX])
         self._keep_configuration(transaction, configuration)
@@ -359,13 +340,16 @@ class DurableLog:
         self._complete(transaction)
 
     def outrun(self, start: int) -> None:
-        """Let the next opening have a later start than this one."""
+        """Make the number of the next start higher than `start`."""
         transaction = self._begin()
         self._put(transaction, b"start", records.NUMBER.pack(start))
         self._complete(transaction)
 
     def find_damage(self, after: LogPosition) -> int | None:
-        """Read all entries after a place; show none from the first damaged one on: its index."""
+        """Check the entries after a position; hide the first damaged one and all later ones.
+
+        Returns the index of that entry.
+        """
         chain, reach = after.chain, self.hard.reach
         for index in range(after.index + 1, self.last_index + 1):
             try:
@@ -380,7 +364,7 @@ class DurableLog:
         return None
 
     def is_damaged(self, first: int, last: int) -> bool:
-        """Read entries, and tell whether one of them is not what was written."""
+        """Tell whether an entry in this range fails its checksum."""
         try:
             for index in range(first, last + 1):
                 self._read_one(self._reader, index)
@@ -389,14 +373,14 @@ class DurableLog:
         return False
 
     def forget(self, point: LogPosition, configuration: bytes) -> None:
-        """Drop all entries up to a place at once, whole or not: the tree holds what they did."""
+        """Trim all entries up to a position at once, damaged or not. The tree has applied them."""
         transaction = self._begin()
         self._drop(transaction, point)
         self._keep_configuration(transaction, configuration)
         self._complete(transaction)
 
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
-        """Return entries from `first` on, at least one, until `last` or until the size is met."""
+        """Return entries from `first` to `last`, within `bytes_max` but at least one."""
         if not self.base.index < first <= last <= self.last_index:
             raise IndexError(
                 f"entries {first}..{last} are not all in the log, which holds"
@@ -416,7 +400,7 @@ class DurableLog:
         return found
 
     def close(self) -> None:
-        """Let go of the file; what was staged and not committed is lost."""
+        """Close the files. A write that was staged and not committed is lost."""
         if self._transaction is not None and not self._is_committed:
             self._transaction.abort()
         self.note()
@@ -426,7 +410,7 @@ class DurableLog:
         self._environment.close()
 
     def _stage_ahead(self, persists: Sequence[Persist]) -> bool:
-        """Write ahead, if that is possible."""
+        """Stage the write as a frame, if it can be one."""
         if self._transaction is not None or self._hidden_last or not persists:
             return False
         state = self._states_ahead[-1] if self._states_ahead else self._state
@@ -447,14 +431,14 @@ class DurableLog:
         return True
 
     def _finish_all(self) -> None:
-        """Show and note all that was written, when nothing can be under way any more."""
+        """Finish all writes; raise StorageFailed if one is left, because its commit has failed."""
         self.finish()
         self.note()
         if self.under_way:
             raise StorageFailed(f"the last write in {self._environment.path} did not end well")
 
     def _begin(self) -> Transaction:
-        """Begin the next transaction, with what was written ahead."""
+        """Begin the next transaction, and put the entries of all frames into it."""
         self._finish_all()
         self._next_state = self._state
         self._transaction = transaction = self._environment.write()
@@ -465,20 +449,17 @@ class DurableLog:
         return transaction
 
     def _complete(self, transaction: Transaction) -> None:
-        """Make durable what was put, here and now."""
         self._put_hard(transaction)
         self.commit()
         self._finish_all()
 
     def _hide(self, index: int) -> int:
-        """Show the log up to the entry before this one."""
         assert self._transaction is None, "looked at before anything is written"
         self._hidden_last = self.last_index
         self._state = attrs.evolve(self._state, last_index=index - 1)
         return index
 
     def _drop_hidden(self, transaction: Transaction) -> None:
-        """Other entries take the place of those that are not shown."""
         for index in range(self._next_state.last_index + 1, self._hidden_last + 1):
             transaction.delete(_index(index), db=self._entries)
         self._hidden_last = 0
@@ -503,13 +484,13 @@ class DurableLog:
             assert not has_gap, f"entries would leave a gap at {first}"
             _append(transaction, self._entries, persist.entries)
         hard = persist.hard or state.hard
-        # Each write comes by here, and `evolve` takes longer than all the rest of this.
+        # # On the path of every write: `attrs.evolve` would take longer than all the rest.
         self._next_state = _State(
             hard, state.base, last, state.tree, state.distrust, state.configuration
         )
 
     def _replace_all(self, transaction: Transaction, snapshot: InstalledSnapshot) -> _State:
-        """Drop the log and name the tree that takes its place."""
+        """Drop all entries, and name the snapshot's tree."""
         base = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         transaction.drop(self._entries, delete=False)
         self._put(transaction, b"base", records.POINT.pack(base.index, base.epoch, base.chain))
@@ -521,9 +502,9 @@ class DurableLog:
         )
 
     def _trim(self, transaction: Transaction, trim_to: int, configuration: bytes) -> None:
-        """Drop entries up to an index, a bounded number of them where they are whole.
+        """Trim a bounded number of entries, and more if needed to end on an intact one.
 
-        The last one says where the log goes on. What damaged ones did is in the tree.
+        The last trimmed entry becomes the base, so it must be readable.
         """
         base, end = self._next_state.base.index, min(trim_to, self._next_state.last_index)
         if end <= base:
@@ -536,7 +517,6 @@ class DurableLog:
                 return
 
     def _drop(self, transaction: Transaction, base: LogPosition) -> None:
-        """Drop all entries up to a place."""
         for index in range(self._next_state.base.index + 1, base.index + 1):
             transaction.delete(_index(index), db=self._entries)
         self._put(transaction, b"base", records.POINT.pack(base.index, base.epoch, base.chain))
@@ -587,7 +567,6 @@ class DurableLog:
         )
 
     def _stored_last(self, base: int) -> int:
-        """Return the index of the last entry; the base when there is none."""
         try:
             with self._reader.cursor(db=self._entries) as cursor:
                 last = int(records.INDEX.unpack(cursor.key())[0]) if cursor.last() else base

@@ -19,8 +19,8 @@ from coord.storage.environment import DATA
 from coord.storage.errors import StorageFailed
 from coord.storage.pages import (
     HEAD_BYTES,
-    KEPT_ELSEWHERE,
     NUMBER_AT,
+    OVERFLOWS,
     PAGE,
     Broken,
     Item,
@@ -145,7 +145,7 @@ class LogFile:
     def large_records(self, state: MetaPage) -> set[tuple[bytes, int]]:
         """Return key and offset of each record on overflow pages."""
         items = self._items(state, b"state")
-        return {(item.key, item.start) for item in items if item.flags & KEPT_ELSEWHERE}
+        return {(item.key, item.start) for item in items if item.flags & OVERFLOWS}
 
     def extent(self, state: MetaPage) -> tuple[int, int]:
         """Return the last index up to which all entries are intact, and where the log ended."""

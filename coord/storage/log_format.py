@@ -12,28 +12,27 @@ from coord.storage.checksum import verified
 from coord.storage.errors import DamagedLog
 
 EPOCH_S: Final = 1_577_836_800
-"""2020: seconds since then fit into 32 bits until 2156."""
+"""The start of 2020. Seconds since then fit into 32 bits until 2156."""
 FIRST_START_MAX: Final = 0xFF00_0000
-"""By a clock that is centuries ahead: 16 million more fit into 32 bits."""
+"""Caps the first start number if the clock is far ahead: 16 million more fit into 32 bits."""
 
 INDEX: Final = Struct(">Q")
 ENTRY: Final = Struct(">qBQ")
 """Epoch, kind, chain; the payload follows."""
 ENTRY_BYTES: Final[int] = ENTRY.size
-"""So much stands before the payload."""
 POINT: Final = Struct(">qqQ")
 NUMBER: Final = Struct(">Q")
 _HARD: Final = Struct(">qqqqqqQQ")
-"""The fields, those of `reach`, and the number of the transaction."""
+"""The hard state's four numbers, its `reach`, and the transaction's number."""
 _VOTES: Final = Struct(">qqQqq")
-"""Stands before the number where there is something to say."""
+"""The state of the fast path, if there is any; it precedes the transaction's number."""
 _HARD_BEFORE: Final = Struct(">qqqq")
-"""As it was written before it had a reach."""
+"""The older layout, without `reach`."""
 HARD_BYTES_MAX: Final = _HARD.size + _VOTES.size
 
 
 def verified_record(name: bytes, stored: bytes | None) -> bytes | None:
-    """Return a record; None where there is none."""
+    """Return a record without its checksum, or None for None; raises DamagedLog."""
     value = None if stored is None else verified(name, stored)
     if value is None and stored is not None:
         raise DamagedLog(f"the record {name.decode()!r} of the log is damaged")
@@ -41,7 +40,7 @@ def verified_record(name: bytes, stored: bytes | None) -> bytes | None:
 
 
 def number(value: bytes | None) -> int:
-    """Return the number in a record that was made when the log was opened."""
+    """Decode a record that holds one number."""
     assert value is not None
     return int(NUMBER.unpack(value)[0])
 
@@ -70,12 +69,12 @@ def _write_place(packed: BytesWriter, place: LogPosition) -> None:
 
 
 def _signed(chain: int) -> int:
-    """Return a chain as its eight bytes are read where there is a sign."""
+    """Reinterpret an unsigned 64-bit number as signed."""
     return chain if chain < 1 << 63 else chain - (1 << 64)
 
 
 def unpacked_hard(value: bytes | None) -> HardState:
-    """Return the hard state; that of an empty disk where there is none."""
+    """Decode the hard state; None gives that of an empty disk."""
     if value is None:
         return HardState()
     if len(value) == _HARD_BEFORE.size:
@@ -91,49 +90,49 @@ def unpacked_hard(value: bytes | None) -> HardState:
 
 
 def transaction_of(hard: bytes) -> int | None:
-    """Return the number of the transaction that wrote a hard state; None when it bears none."""
+    """Return the number of the transaction that wrote a hard state; None in the older layout."""
     is_numbered = len(hard) in (_HARD.size, _HARD.size + _VOTES.size)
     return int(NUMBER.unpack(hard[-NUMBER.size :])[0]) if is_numbered else None
 
 
 def unpacked_point(value: bytes | None) -> LogPosition:
-    """Return a place in the log; the origin where there is none."""
+    """Decode a log position; None gives the origin."""
     return ORIGIN if value is None else LogPosition(*POINT.unpack(value))
 
 
 def packed_entry(entry: LogEntry) -> bytes:
-    """Return an entry without its index, which stands elsewhere."""
+    """Encode an entry without its index, which is the key."""
     head = BytesWriter()
     write_i64_be(head, entry.epoch)
     head.append(entry.kind)
     write_i64_be(head, _signed(entry.chain))
-    return head.getvalue() + entry.payload  # which may be long: it is copied once
+    return head.getvalue() + entry.payload  # # copies a long payload only once
 
 
 def entry_in(index: int, value: bytes) -> LogEntry:
-    """Return the entry that was packed so."""
+    """Decode an entry."""
     epoch, kind, chain = ENTRY.unpack_from(value)
     return LogEntry(index, epoch, kind, chain, value[ENTRY.size :])
 
 
 def unpacked_entry(index: int, stored: bytes | None) -> LogEntry | None:
-    """Return an entry; None when it is not what was written."""
+    """Verify and decode an entry; None if it is damaged or missing."""
     value = None if stored is None else verified(INDEX.pack(index), stored)
     if value is None or len(value) < ENTRY.size:
         return None
     return entry_in(index, value)
 
 
-def born(number: int | None) -> int:
-    """Return the disk id: random, 63 bits, never 0."""
+def disk_id(number: int | None) -> int:
+    """Return the stored disk id, or a new one: 63 random bits, never 0."""
     return number or int.from_bytes(os.urandom(8), "big") >> 1 or 1
 
 
-def raised(number: int | None) -> int:
-    """Return the number of this start.
+def next_start(number: int | None) -> int:
+    """Return the number of this start, given that of the last one.
 
-    Writes of an older start are ignored everywhere, so a folder that replaces a lost one must not
-    begin again at 1: the first number is a time, in seconds, and no folder is opened every second.
+    Replicas ignore writes from an older start, so a folder that replaces a lost one must not begin
+    at 1. It begins with the time in seconds: no folder is opened once a second.
     """
     first = min(max(1, int(time.time()) - EPOCH_S), FIRST_START_MAX)
     return first if number is None else number + 1

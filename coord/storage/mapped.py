@@ -1,7 +1,6 @@
-"""The pages of a tree that were read once, given back by a command that reads all of it.
+"""Keeps the memory use of a command low while it reads a whole tree.
 
-LMDB maps its file, and each page that was read counts as memory of the process until the system
-wants it. So a command would seem to take as much memory as the tree has bytes.
+Each page that LMDB has read counts as memory of the process until the kernel reclaims it.
 """
 
 import ctypes
@@ -19,11 +18,11 @@ Item = TypeVar("Item")
 
 
 def release_pages(tree: TreeStore) -> None:
-    """Unmap what was read of a tree, which no other thread closes meanwhile; it stays readable."""
+    """Unmap the pages read from a tree, which stays readable. No other thread may close it now."""
     if not hasattr(mmap, "MADV_DONTNEED"):
         return
     file = b" " + os.fsencode((tree.file.environment.path / DATA).resolve())
-    with suppress(OSError):  # without /proc the system takes the pages when it needs them
+    with suppress(OSError):  # # without /proc, the kernel reclaims the pages when it needs them
         for line in Path("/proc/self/maps").read_bytes().splitlines():
             if line.endswith(file):
                 start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
@@ -32,7 +31,7 @@ def release_pages(tree: TreeStore) -> None:
 
 
 def releasing(tree: TreeStore, items: Iterable[Item], every: int) -> Iterator[Item]:
-    """Go through what is read from a tree, and release its pages after so many items."""
+    """Yield items that are read from a tree, and release its pages once in `every` items."""
     for count, item in enumerate(items):
         if count % every == 0:
             release_pages(tree)

@@ -1,4 +1,4 @@
-"""The backup of a data folder on which no replica runs."""
+"""Takes a backup from the data folder of a stopped replica."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -27,7 +27,7 @@ def open_stopped(path: Path, *, may_lack_entries: bool = False) -> Storage:
 
 
 def let_go(storage: Storage) -> None:
-    """Close a data folder, which whoever serves with it can use as before."""
+    """Close a data folder, and give its files back to the folder's owner."""
     storage.close()
     give_to_owner(storage.folder.path)
 
@@ -36,9 +36,8 @@ def let_go(storage: Storage) -> None:
 def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
     """Take a backup of what is committed in a data folder; raises StorageError.
 
-    `tell` takes a sentence about what is left out: because it may not have been committed, or
-    because the log is damaged or gone. The tree is whole without it, and holds only what is
-    committed.
+    `tell` gets a sentence about entries that are left out, because they may be uncommitted or the
+    log is damaged or gone. The tree is usable without the log, and holds only committed entries.
     """
     try:
         storage = open_stopped(path, may_lack_entries=True)
@@ -52,7 +51,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
     last = log.last_index
     try:
         bring_up_to_date(storage.tree, log, min(hard.commit_index, last))
-        # The log does not say at once what is committed; but who votes alone has all of it stored.
+        # # The stored commit index lags. But all that a single voter has stored is committed.
         if _votes_alone(storage, hard):
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
@@ -85,7 +84,7 @@ def _backup_of(tree: TreeStore) -> Iterator[Backup]:
 
 @contextmanager
 def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
-    """Open the tree of a folder whose log is of no use; raises DamagedLog when none counts."""
+    """Open the only tree of a folder whose log is unusable; else raise DamagedLog."""
     folder, nothing = DataFolder.open(path, replica_of(path)), f"{fault}. No tree surely counts"
     try:
         trees = folder.trees()
@@ -93,7 +92,7 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
             raise DamagedLog(nothing)
         with closing(TreeStore.open(folder.tree_path(trees[0]))) as tree:
             finish_flush(tree)
-            if not tree.configuration:  # it was never flushed, or not received to its end
+            if not tree.configuration:  # # it has no checkpoint, or its transfer did not end
                 raise DamagedLog(nothing)
             yield tree
     finally:
@@ -102,9 +101,9 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
 
 
 def _votes_alone(storage: Storage, hard: HardState) -> bool:
-    """Tell whether nobody else was ever asked for what the log holds."""
+    """Tell whether this replica was the only voter for all uncommitted entries."""
     encoded = storage.tree.configuration
-    if not encoded:  # what the ensemble was founded with rules without being known as committed
+    if not encoded:  # # the first configuration is in force before it is known to be committed
         encoded = storage.log.read(1, 1, 0)[0].payload
     is_newest = hard.configuration_index <= max(1, hard.commit_index)
     return is_newest and Configuration.decode(encoded).voters() == (storage.folder.replica_id,)

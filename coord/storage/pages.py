@@ -1,27 +1,23 @@
-"""The pages of an LMDB file, looked at before LMDB sees them.
+"""Checks the pages of an LMDB file before LMDB reads them.
 
-LMDB believes what it finds: its pages carry no checksums, and one flipped bit in the right place
-makes it show an older state, lose a key, or read beyond the file, which ends the process without a
-word. Values have checksums of their own; this is about everything else. A file at rest has exactly
-these properties, and one flipped byte outside of a value breaks at least one of them:
+LMDB's pages have no checksums. One flipped bit can make it show an older state, lose a key, or
+crash. Values have coord's checksums; this module checks everything else. A closed file has these
+properties, and a changed byte outside a value breaks at least one:
 
-1. The page that names the newest state is whole, and where the number says.
-2. The state bears that number itself: an older one is not taken for the newest.
-3. Every page is where it says, of the kind it should be; its items fill it without a gap, inside.
-4. Keys ascend, within the bounds that the pages above set; depths and counts are as written down.
-5. Every page is used once, or free, never both and never neither: an old version of a page is a
-   free one.
+1. The newest meta page is well-formed, and its transaction number matches its slot.
+2. The state holds that number too, so an older state cannot pass for the newest (`log_file`).
+3. Each page has the right number and kind, and its items fill it without gaps.
+4. Keys ascend within the bounds set by the parent pages. Depths and counts match the records.
+5. Each page is either used once or free. So an old version of a page cannot be in use.
 
-It takes about 2 µs an item. So it is done at once for files that are small (`check_pages`): the log
-always is, a tree often. A million nodes take some seconds, so a larger tree is scrubbed, little by
-little, while it is served (`Scrub`). Until that is done:
+The check takes about 2 µs an item. The log and small trees are checked at once (`check_pages`). A
+million znodes take seconds, so a larger tree is scrubbed in slices while it is served (`Scrub`).
+Until the scrub is done:
 
-6. A page is looked at before what is in it is used: `look` before a key is asked for, and along
-   ranges (`ScrubCursor`). Also before it is said that a key is not there.
-7. The file does not change: no flush begins before all was looked at, for LMDB takes its free pages
-   for free, and copies what is in a page that it changes. Nor is the tree sent to others.
-
-Afterwards the pages are believed: they were read, or written, by this process.
+6. A page is checked before it is used, and before a key is reported missing: by `look` for a key,
+   and by `ScrubCursor` for a range.
+7. No checkpoint begins, because LMDB would trust the free list and copy damaged pages. The tree is
+   not sent to peers either.
 """
 
 import mmap
@@ -51,64 +47,59 @@ RUN: Final = Struct("<I")  # pages of an overflow run, where lower and upper sta
 MAGIC: Final = 0xBEEFC0DE
 VERSION: Final = 1
 BRANCH, LEAF, OVERFLOW, META_PAGE = 1, 2, 4, 8
-KEPT_ELSEWHERE, HOLDS_TREE = 1, 2
+OVERFLOWS, HOLDS_TREE = 1, 2
 INTEGER_KEYS: Final = 8
 NO_ROOT: Final = (1 << 64) - 1
 NUMBER_AT: Final = HEAD_BYTES + META.size + 2 * TREE.size + 8
 
 
 class Broken(Exception):  # noqa: N818 - never leaves this package
-    """One of the properties does not hold."""
+    """The file violates one of the properties."""
 
 
 @frozen
 class BTree:
-    """A tree of keys in the file."""
+    """LMDB's record of one B-tree."""
 
     page_bytes: int
-    """Size of a page; in the tree of free pages only."""
+    """The page size; only the free list's tree holds it."""
     flags: int
     """How its keys are ordered."""
     depth: int
-    """Pages from the root to a leaf, both counted; 0 when it is empty."""
+    """The number of levels; 0 if the tree is empty."""
     branches: int
-    """Pages above the leaves."""
     leaves: int
-    """Pages with items."""
     overflow: int
-    """Pages of values that have pages of their own."""
+    """The number of overflow pages, which hold large values."""
     items: int
-    """How many."""
     root: int
-    """Its highest page."""
 
 
 @frozen
 class MetaPage:
-    """A state of the whole file, as one of its first two pages names it."""
+    """One of the file's first two pages. It points to a state of the whole file."""
 
     free: BTree
     """Free pages by the transaction that freed them."""
     main: BTree
     """The named databases."""
     last_page: int
-    """The greatest that was ever used."""
+    """The highest page number ever used."""
     number: int
-    """The transaction that made it."""
+    """The number of the transaction that wrote the page."""
 
 
 def meta_pages(data: mmap.mmap) -> tuple[MetaPage, MetaPage]:
-    """Return the two states that a file has, the newest last."""
-    first = _named_state(data, 0, 0)
-    states = [first, _named_state(data, 1, first.free.page_bytes)]
+    """Return both meta pages, the newest last."""
+    first = _meta_page(data, 0, 0)
+    states = [first, _meta_page(data, 1, first.free.page_bytes)]
     older, newest = sorted(states, key=lambda state: state.number)
     if newest.number and states[newest.number & 1] is not newest:
-        raise Broken("its two states have changed places")
+        raise Broken("its two meta pages are swapped")
     return older, newest
 
 
-def _named_state(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
-    """Read one of the two pages that name a state."""
+def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     start = place * page_bytes
     if start + 4096 > len(data):
         raise Broken("it is cut off")
@@ -122,12 +113,12 @@ def _named_state(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     is_plain = (magic, version, number, kind, address) == (MAGIC, VERSION, place, META_PAGE, 0)
     is_sized = size >= 4096 and not size & (size - 1) and size == (page_bytes or size)
     if not is_plain or not is_sized or (free.flags, main.flags) != (INTEGER_KEYS, 0):
-        raise Broken(f"page {place} is no such page")
+        raise Broken(f"page {place} is no meta page")
     return MetaPage(free, main, last_page, transaction)
 
 
 def tree_at(data: mmap.mmap, at: int) -> BTree:
-    """Read what names a tree."""
+    """Decode the record of a B-tree."""
     return BTree(*TREE.unpack_from(data, at))
 
 
@@ -139,19 +130,16 @@ class Item(NamedTuple):
     """A key and where its value lies in the file."""
 
     key: bytes
-    """The key."""
     flags: int
-    """What the value is."""
     start: int
     """Offset of the value."""
     size: int
-    """Its length in bytes."""
 
 
 def check_pages(file: Path, damage: type[Damaged], databases: Mapping[bytes, bool]) -> None:
-    """Check a file that nobody has open; one that is not there or empty is whole.
+    """Check a file that nobody has open. A missing or empty file passes.
 
-    `databases`: those that there may be, and whether all their values must be whole.
+    `databases` maps each allowed database to whether its values' checksums are checked.
     """
     try:
         with file.open("rb") as opened:
@@ -170,7 +158,7 @@ def check_pages(file: Path, damage: type[Damaged], databases: Mapping[bytes, boo
 
 
 class PageChecker:
-    """The pages of one state."""
+    """Checks the pages of one state; raises Broken."""
 
     def __init__(self, data: mmap.mmap, state: MetaPage) -> None:
         self._data = data
@@ -207,7 +195,7 @@ class PageChecker:
         return found
 
     def check_value(self, item: Item, *, has_checksum: bool = True) -> None:
-        """Check that a value is no database, and what was written."""
+        """Check that a value is not a database, and that its checksum is right."""
         if item.flags & HOLDS_TREE:
             raise Broken("a database holds another one")
         value = self._data[item.start : item.start + item.size] if has_checksum else b""
@@ -234,7 +222,7 @@ class PageChecker:
             raise Broken("a page is neither in use nor free")
 
     def items(self, tree: BTree) -> Iterator[Item]:
-        """Go through the items of a tree; when that is done, its figures were right."""
+        """Yield the items of a B-tree, then check its counts."""
         branches, leaves, overflow = self._branches, self._leaves, self._overflow
         count = 0
         if tree.root == NO_ROOT:
@@ -254,12 +242,12 @@ class PageChecker:
                 yield item
         found = (self._branches - branches, self._leaves - leaves, self._overflow - overflow, count)
         if found != (tree.branches, tree.leaves, tree.overflow, tree.items):
-            raise Broken("a database has lost or won something")
+            raise Broken("a database does not have the pages and items that it should")
 
     def _below(
         self, number: int, depth: int, low: bytes, high: bytes | None, integers: int
     ) -> Iterator[Item]:
-        """Go through the items of a page and those below it, whose keys lie within bounds."""
+        """Yield the items below a page, whose keys must lie within the bounds."""
         if depth == 1:
             self._leaves += 1
             yield from self.leaf(number, low, high, integers)
@@ -274,7 +262,7 @@ class PageChecker:
     def branch(
         self, number: int, low: bytes, high: bytes | None, integers: int = 0
     ) -> tuple[list[bytes], list[int]]:
-        """Return the pages below one, each with the key from which on it counts."""
+        """Return the lowest key and the page number of each child of a branch page."""
         nodes = self._nodes(number, BRANCH)
         keys = [node[3][::-1] if integers else node[3] for node in nodes]
         keys[0] = low
@@ -287,7 +275,7 @@ class PageChecker:
     def leaf(
         self, number: int, low: bytes, high: bytes | None, integers: int = 0
     ) -> Iterator[Item]:
-        """Go through the items of a page, whose keys lie within bounds."""
+        """Yield the items of a leaf, whose keys must lie within the bounds."""
         self._take(number)
         for start, size, flags, key in self._nodes(number, LEAF):
             order = key[::-1] if integers else key
@@ -296,34 +284,31 @@ class PageChecker:
             yield self._item(start, key, flags, size)
 
     def _item(self, start: int, key: bytes, flags: int, size: int) -> Item:
-        """Return an item of a leaf, its value found where it lies."""
+        """Return a leaf's item, with its value located on overflow pages if it is there."""
         at = start + NODE_BYTES + len(key)
-        if flags & ~(KEPT_ELSEWHERE | HOLDS_TREE):
+        if flags & ~(OVERFLOWS | HOLDS_TREE):
             raise Broken("an item is of no known kind")
-        if flags & KEPT_ELSEWHERE:
+        if flags & OVERFLOWS:
             run = int(PAGE.unpack_from(self._data, at)[0])
             self._take_run(run, (HEAD_BYTES - 1 + size) // self._page_bytes + 1)
             at = run * self._page_bytes + HEAD_BYTES
         return Item(key, flags, at, size)
 
     def _take_run(self, first: int, count: int) -> None:
-        """Note a run of pages that hold one value."""
+        """Check and mark a run of overflow pages."""
         start = first * self._page_bytes
         if start + count * self._page_bytes > len(self._data):
             raise Broken("a value lies outside")
         number, _unused, kind, _lower, _upper = HEAD.unpack_from(self._data, start)
         (pages,) = RUN.unpack_from(self._data, start + 12)
         if (number, kind, pages) != (first, OVERFLOW, count):
-            raise Broken(f"page {first} is no such page")
+            raise Broken(f"page {first} has a wrong header")
         for number in range(first, first + count):
             self._take(number)
         self._overflow += count
 
     def _nodes(self, number: int, wanted: int) -> list[tuple[int, int, int, bytes]]:
-        """Return what a page holds, which is all there is in it (property 3).
-
-        For each item: its offset, the 32 bits that begin it, its flags, its key.
-        """
+        """Check a page (property 3); return each item's offset, first 32 bits, flags and key."""
         page_bytes = self._page_bytes
         start = number * page_bytes
         page = self._data[start : start + page_bytes]
@@ -334,7 +319,7 @@ class PageChecker:
         count = (lower - HEAD_BYTES) >> 1
         is_such = read_i64_le(page, 0) == number and _unsigned(page, 10) == wanted
         if not is_such or lower & 1 or count < 1:
-            raise Broken(f"page {number} is no such page")
+            raise Broken(f"page {number} has a wrong header")
         if not lower <= upper <= page_bytes:
             raise Broken(f"page {number} is not filled as it says")
         found: list[tuple[int, int, int, bytes]] = []
@@ -347,7 +332,7 @@ class PageChecker:
             low, flags, key_bytes = head & 0xFFFFFFFF, head >> 32 & 0xFFFF, head >> 48 & 0xFFFF
             size = NODE_BYTES + key_bytes
             if wanted == LEAF:
-                size += PAGE.size if flags & KEPT_ELSEWHERE else low
+                size += PAGE.size if flags & OVERFLOWS else low
             if place + size > page_bytes:
                 raise Broken(f"an item of page {number} lies outside")
             filled += size + (size & 1)
@@ -358,7 +343,7 @@ class PageChecker:
         return found
 
     def _take(self, number: int) -> None:
-        """Note a page that is in use, or free."""
+        """Mark a page as used or free; a second mark is an error."""
         if number >= len(self._taken):
             raise Broken("a page is in use that was never used")
         if self._taken[number]:
@@ -367,21 +352,20 @@ class PageChecker:
 
 
 def _unsigned(page: bytes, at: int) -> int:
-    """Read a number of two bytes."""
     number: int = read_i16_le(page, at)
     return number & 0xFFFF
 
 
 _BRANCHES_MAX: Final = 2000
-"""Pages above the leaves that are kept, at 12 KB each: those of two million nodes. With fewer than
-there are, nearly each look reads one again."""
+"""How many branch pages are cached, at 12 KB each: enough for two million znodes. With a smaller
+cache, nearly every lookup would read a page again."""
 
 
 class Scrub:
-    """The pages of one file, all of whose values have checksums."""
+    """Checks one file in slices, and single pages on demand. All its values have checksums."""
 
     def __init__(self, file: Path, damage: type[Damaged], databases: Mapping[bytes, bool]) -> None:
-        """Begin with a file that does not change any more."""
+        """The file must not change until the scrub is done."""
         self._file = file
         self._damage = damage
         with file.open("rb") as opened:
@@ -389,7 +373,7 @@ class Scrub:
         try:
             newest = meta_pages(self._data)[1]
             self._asked = PageChecker(self._data, newest)
-            """What was asked for; the steps go through all of it again, in order."""
+            """Checks pages on demand. `_steps` checks all pages again, in order."""
             self._trees = self._asked.trees(databases)
         except (Broken, struct.error) as fault:
             self._data.close()
@@ -400,7 +384,7 @@ class Scrub:
         self.is_done = False
 
     def run(self, seconds: float) -> None:
-        """Look at more, for about so long; raises what `damage` says."""
+        """Check more pages, for about so many seconds; raises the class `damage`."""
         deadline = perf_counter() + seconds
         try:
             while not self.is_done:
@@ -412,14 +396,11 @@ class Scrub:
             raise self._damaged(fault) from None
 
     def look_at_all(self, database: bytes) -> None:
-        """Look at all pages of a database at once."""
+        """Check all pages of a database at once."""
         ScrubCursor(self, database, b"").end()
 
     def look(self, database: bytes, key: bytes) -> bytes | None:
-        """Look at the page where a key is or would be.
-
-        Return the key from which on another page counts; None when there is none.
-        """
+        """Check the leaf that holds a key, or would; return the next leaf's lowest key, or None."""
         if self.is_done:
             return None
         try:
@@ -428,7 +409,7 @@ class Scrub:
             raise self._damaged(fault) from None
 
     def close(self) -> None:
-        """Let go of the file; may be repeated."""
+        """Close the file; may be repeated."""
         if not self.is_done:
             self.is_done = True
             self._branches.clear()
@@ -465,20 +446,20 @@ class Scrub:
 
 
 class ScrubCursor:
-    """The pages of a range, on the way through it."""
+    """Checks the leaves of a key range as an LMDB cursor moves through it."""
 
     def __init__(self, scrub: Scrub, database: bytes, start: bytes) -> None:
-        """Look at the page where the range begins, before LMDB does."""
+        """Check the range's first leaf before LMDB reads it."""
         self._scrub = scrub
         self._database = database
         self._following = scrub.look(database, start)
 
     def reach(self, key: bytes) -> None:
-        """Look at all pages up to that of a key which LMDB shows, before it is used."""
+        """Check all leaves up to that of a key which LMDB has returned."""
         while self._following is not None and key >= self._following:
             self._following = self._scrub.look(self._database, self._following)
 
     def end(self) -> None:
-        """Look at all pages that follow: LMDB shows no more keys, and may be wrong."""
+        """Check all remaining leaves: LMDB returns no more keys, and may be wrong."""
         while self._following is not None:
             self._following = self._scrub.look(self._database, self._following)

@@ -1,7 +1,7 @@
-"""A restore that is only tried: into a scratch folder, which is then opened as by a replica.
+"""Rehearses a restore: into a scratch folder, which is then opened as a replica would.
 
-An empty file in an archive, `SECONDS.rehearsed`, says when its last good rehearsal was. The
-follower tells that time to the ensemble, whose metrics the alert reads.
+An empty file `SECONDS.rehearsed` in an archive records the last successful rehearsal. `coord backup
+--follow` reports that time to the ensemble, whose metrics feed the alert.
 """
 
 import os
@@ -22,15 +22,15 @@ from coord.storage.scratch import scratch_folder
 from coord.storage.storage import Storage
 
 SCRATCH: Final = "/var/tmp"
-"""Where TMPDIR names no place: /tmp is often memory."""
+"""Used if TMPDIR is not set; /tmp is often in memory."""
 _ALONE: Final = NewEnsemble(
     1, (EnsembleMember(1, 0, MemberRole.VOTER, "localhost:2888", "localhost:2181"),), None
 )
-"""Nothing is started, so nobody listens there."""
+"""No replica is started, so these addresses are never used."""
 _NOTES: Final = "[0-9]" * 10 + ".rehearsed"
 
 Advance = Callable[[int, int], None]
-"""Is told how many of how many records are restored."""
+"""Gets the number of restored records and the total."""
 
 
 def rehearse_file(file: BinaryIO, advance: Advance) -> BackupSummary:
@@ -49,7 +49,7 @@ def rehearse_folder(folder: Path, advance: Advance) -> BackupSummary:
 
 @contextmanager
 def _data_folder() -> Iterator[Path]:
-    """Give a folder to restore into; afterwards reach each znode from the root, and remove all."""
+    """Yield a folder to restore into; then verify the digest of its znodes, and remove it."""
     with scratch_folder("coord-rehearsal-", Path(os.environ.get("TMPDIR") or SCRATCH)) as scratch:
         yield scratch / "data"
         with closing(Storage.open(scratch / "data", _ALONE.replica)) as storage:
@@ -59,7 +59,7 @@ def _data_folder() -> Iterator[Path]:
 
 
 def note_rehearsal(folder: Path, now_s: int) -> None:
-    """Note in an archive that its rehearsal was good; raises OSError."""
+    """Record a successful rehearsal in an archive; raises OSError."""
     note = folder / f"{now_s:010}.rehearsed"
     note.touch(0o600)
     for earlier in folder.glob(_NOTES):

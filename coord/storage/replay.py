@@ -1,4 +1,4 @@
-"""The state of a moment that an archive covers: a backup, and entries of the log up to there."""
+"""Restores one moment from an archive: a backup, plus the entries up to that moment."""
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -20,11 +20,12 @@ from coord.storage.founding import NewEnsemble, restore
 from coord.storage.tree import TreeStore
 
 FLUSHED_BYTES: Final = 64 << 20
-"""So much is changed in memory between two flushes."""
+"""A checkpoint is written when the memtable exceeds this."""
 CLOCKS_APART_MS: Final = 10_000
-"""Times go back by less when another replica leads, by more when a clock was wrong."""
+"""Entry times go back by less than this when the leader changes, and by more if a clock was
+wrong."""
 NEAR_MS: Final = 3_600_000
-"""Where times go back to so little before the wanted one, they may have come to it twice."""
+"""If times go back to within this of the wanted time, they may have passed it twice."""
 WRONG_CLOCK: Final = (
     "a clock of the ensemble was wrong around that time: name the last write that is wanted with"
     " --zxid"
@@ -32,7 +33,7 @@ WRONG_CLOCK: Final = (
 
 
 class LossError(ArchiveError):
-    """Damage stands between the folder and the wanted state."""
+    """Damage in the archive makes the wanted state unreachable."""
 
     def __init__(self, damage: Damage, reached: BackupSummary | None = None) -> None:
         """`reached` is the last good state before the damage, if there is one."""
@@ -49,15 +50,15 @@ class LossError(ArchiveError):
 
 @attrs.frozen
 class WantedState:
-    """What state is wanted; without any of these the newest."""
+    """The state to restore; the newest if neither field is set."""
 
     zxid: int | None = None
-    """That after this operation."""
+    """The state after this operation."""
     time_ms: int | None = None
-    """That after the last change up to this time; with a zxid, when its ensemble served."""
+    """The state after the last write up to this time. With a zxid, it only selects the ensemble."""
 
     def has(self, backup: KeptBackup) -> bool:
-        """Whether a backup is not newer."""
+        """Tell whether a backup is no newer than the wanted state."""
         summary = backup.summary
         return (self.zxid is None or summary.zxid <= self.zxid) and (
             self.time_ms is None or summary.taken_ms <= self.time_ms
@@ -65,13 +66,10 @@ class WantedState:
 
 
 class Replay:
-    """The way to one moment."""
+    """Chooses the backup for a wanted state, and applies the entries after it."""
 
     def __init__(self, folder: Path, moment: WantedState, known: Iterable[Damage] = ()) -> None:
-        """Choose the backup to begin with; raises StorageError when all are newer or damaged.
-
-        known: damage that was found by reading files.
-        """
+        """Raise StorageError if no backup is usable. `known` is damage found earlier."""
         self._folder = folder
         self._moment = moment
         self._files = files = ArchiveFiles(folder, known)
@@ -90,29 +88,29 @@ class Replay:
             raise ArchiveError(f"{folder} {lack}")
         self._backup = self._first_of(older)
         self.path = files.path(self._backup.number, "backup")
-        """The file of that backup."""
+        """The chosen backup's file."""
         number, ensemble = self._backup.number, self._backup.summary.ensemble
         following = next((each for each in backups if each.number > number), None)
         self.passed_over = [each for each in files.unusable.values() if each.number > number]
         """Newer backups that are damaged or missing."""
         self.is_at_end = False
-        """Whether the state, once it is reached, is the last that the folder has."""
+        """After `bring_forward`: whether the state is the archive's newest."""
         self._is_last = following is None
-        # What another ensemble wrote does not follow: this one had come to its end.
+        # # Another ensemble's entries do not follow this one's.
         is_same = following is not None and following.summary.ensemble == ensemble
         self._next = following if is_same else None
         """The next backup of the same ensemble."""
         self.summary = self._backup.summary
-        """What a backup of the state would say, once it is reached."""
+        """The chosen backup's summary; after `bring_forward`, that of the reached state."""
         before = [backup for backup in backups if backup.number < number]
         if before and moment.time_ms is not None and moment.zxid is None:
             self._require_first_time(before[-1], moment.time_ms)
 
     def _first_of(self, older: list[KeptBackup]) -> KeptBackup:
-        """Return the newest backup of the ensemble that is meant.
+        """Return the newest backup of the ensemble that has the wanted zxid.
 
-        Who starts replicas with empty folders founds one whose zxids begin anew: it has none of the
-        later ones of the ensemble before, and the early ones are those of both.
+        Replicas that start with empty folders found a new ensemble, whose zxids restart. So a low
+        zxid may exist in several ensembles.
         """
         zxid, newest = self._moment.zxid, {each.summary.ensemble: each for each in older}
         if zxid is None or self._moment.time_ms is not None or len(newest) == 1:
@@ -165,7 +163,7 @@ class Replay:
         return batch.time_of(entry.payload) > moment.time_ms
 
     def _require_first_time(self, before: KeptBackup, wanted_ms: int) -> None:
-        """Raise ArchiveError where the wanted time had passed already when the backup was made."""
+        """Raise ArchiveError if entries before the chosen backup have passed the wanted time."""
         if before.summary.ensemble != self.summary.ensemble:
             return
         later_ms = max(wanted_ms, self.summary.taken_ms + CLOCKS_APART_MS)
@@ -179,10 +177,10 @@ class Replay:
     def _require_right_clock(
         self, machine: StateMachine, latest_ms: int, later: Iterator[LogEntry]
     ) -> None:
-        """Raise ArchiveError where the times around the wanted one do not tell before from after.
+        """Raise ArchiveError if a wrong clock makes the wanted time ambiguous.
 
-        `latest_ms` is the latest time up to here. The first of the later entries ends the search:
-        when times go back behind it, the leader's clock was ahead, perhaps for hours.
+        `latest_ms` is the latest time so far. The first of the `later` entries has ended the
+        replay; if times go back after it, the leader's clock was ahead, perhaps for hours.
         """
         end = self._next.position.index if self._next else sys.maxsize
         near = takewhile(lambda entry: entry.index <= end, later)
@@ -218,9 +216,9 @@ def restore_moment(
     progress: Callable[[int, BackupSummary], None],
     warn: Callable[[str], None] = lambda _sentence: None,
 ) -> Replay:
-    """Found an ensemble in `data` with a moment of a folder; raises StorageError and OSError.
+    """Found an ensemble in `data` from a moment of an archive; raises StorageError and OSError.
 
-    Where a backup is damaged, the one before it is taken, with the log since.
+    If a backup is damaged, the one before it is used, with the entries since.
     """
     known: list[Damage] = []
     while True:
@@ -235,7 +233,7 @@ def restore_moment(
 
 
 def _go_back(times: Sequence[int], near_ms: int) -> bool:
-    """Whether times fall behind the first of them, and well behind the latest, but no farther."""
+    """Tell whether a time falls below the first, well below the latest, but not below `near_ms`."""
     latest_ms = 0
     for time_ms in times:
         latest_ms = max(latest_ms, time_ms)
@@ -245,9 +243,9 @@ def _go_back(times: Sequence[int], near_ms: int) -> bool:
 
 
 def _last_zxid(files: ArchiveFiles, backup: KeptBackup) -> int:
-    """Return up to which operation a backup can be brought forward, or a little more.
+    """Return the last zxid that replay from a backup can reach, or slightly more.
 
-    What an origin has sent twice counts once; only who applies all of it knows that.
+    A write that its origin sent twice is applied once, but is counted twice here.
     """
     zxid = backup.summary.zxid
     for entry in Trail(files, backup):

@@ -1,12 +1,12 @@
-"""Folders that are removed after use: by their process, or by the next one if that was killed.
+"""Temporary folders that the next process removes if their own process was killed.
 
 Rules
 
-1. A process holds a lock in its folder for as long as it lives. Whoever makes a folder of the same
-   kind in the same place first removes those whose lock nobody holds.
-2. The lock is named as its folder, and is held before it has that name. So a folder without one is
-   left alone: its process is just about to begin, or it is somebody's own, as a copy is.
-3. So are the folders of other users.
+1. A process holds a lock file in its folder. Before it creates the folder, it removes those of the
+   same kind whose lock is free.
+2. The lock file is named like its folder, and is locked before it gets that name. A folder without
+   such a file is left alone: it is just being created, or is somebody's copy.
+3. The folders of other users are left alone too.
 """
 
 import shutil
@@ -23,7 +23,7 @@ _UNNAMED: Final = "lock.new"
 
 @contextmanager
 def scratch_folder(kind: str, place: Path) -> Iterator[Path]:
-    """Make a folder there whose name begins with its kind; raises OSError."""
+    """Create a folder in `place` whose name begins with `kind`; raises OSError."""
     for left in place.glob(f"{kind}*"):
         with suppress(OSError):  # it is in use, or has just been removed
             _remove(left)
@@ -36,7 +36,7 @@ def scratch_folder(kind: str, place: Path) -> Iterator[Path]:
 
 
 def _remove(left: Path) -> None:
-    """Remove a folder that belongs to nobody any more; raises OSError if it does."""
+    """Remove an abandoned folder; raise OSError if it is in use."""
     if left.lstat().st_uid != unix.geteuid():
         return
     with (left / left.name).open("r+") as lock:

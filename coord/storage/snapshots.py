@@ -1,19 +1,16 @@
-"""A tree on its way to another replica: checksummed chunks of records, never an LMDB file.
+"""A tree as a stream of checksummed chunks, for another replica or a backup.
 
     chunk = checksum u32 | number u32 | kind u8 | body        the checksum covers all that follows
-
     HEAD   format u16, then the checkpoint
     NODES  records in the order of their keys: key length u16, value length u32, key, stored value
     ROWS   likewise
-    END    how many nodes and how many rows there were, u64 each
+    END    the number of nodes and of rows, u64 each
 
-Numbers count from 0. What is exported is the tree as of a flush, whole: a transfer shares the read
-transaction that the tree served from at that moment. While it lasts LMDB cannot reuse the pages
-that newer flushes replaced, and the file grows: by some pages with each change, so by more than is
-sent on a slow link. The log grows as well, for it is kept for who goes on behind the tree. Neither
-file ever gets shorter, and where too little is left writes are refused (`replica.disk_reserve`). So
-a transfer ends when little is left of the room that there was, or when nobody goes on with it. How
-long it takes in all does not matter: a large tree must arrive, too.
+Chunks are numbered from 0. A transfer holds the read transaction of one checkpoint. Meanwhile LMDB
+cannot reuse pages, so the tree's file grows by some pages with each change. The log grows too,
+because the receiver needs the entries after the snapshot. Neither file ever shrinks, and a full
+disk refuses writes (`replica.disk_reserve`). So a transfer ends when free space runs low, or when
+it stalls. Its total duration is not limited: a large tree must arrive too.
 """
 
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -31,21 +28,21 @@ from coord.storage.checksum import verified
 from coord.storage.environment import FOLDER_MODE, LOG, Database, Environment, free_bytes
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
 from coord.storage.tree import MAP_BYTES, TreeStore
-from coord.storage.tree_file import Checkpoint, SharedTransaction, TreeFile
+from coord.storage.tree_file import Checkpoint, SharedTransaction, TreeFile, record_in
 
 FORMAT: Final = 1
-"""Of chunks and of what is in them: another one is refused."""
+"""The version of the chunks; any other is refused."""
 CHUNK_BYTES: Final = 128 << 10
-"""A chunk ends with the record that reaches this: about 0.5 ms to make or to take in."""
+"""A chunk ends with the record that reaches this size: about 0.5 ms to encode or store."""
 IDLE_SECONDS_MAX: Final = 300.0
-"""How long after one chunk the next may be asked for."""
+"""The longest pause between two chunks."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
-"""So much that came may wait in the system's memory for the disk. It could take gigabytes, and then
-the end of a transfer minutes, in which nobody can tell a slow disk from one that hangs."""
+"""The receiver flushes after so many bytes. Else the last flush could take minutes, and look like a
+disk that hangs."""
 ROOM_SHARE: Final = 10
-"""This part of what was free on the disk stays so,"""
+"""A transfer leaves a tenth of the space that was free at its start."""
 ROOM_BYTES: Final = 1 << 30
-"""and so much, or half of it: twice the reserve without which writes are refused."""
+"""It also leaves this much, or half of that space: twice the reserve that writes need."""
 
 
 _NOTHING: Final[Mapping[bytes, bytes]] = {}
@@ -66,7 +63,7 @@ _COUNTS: Final = Struct("<QQ")
 
 
 class SnapshotReader:
-    """An iterator of chunks; belongs to the loop's thread. Close it when it is not used up."""
+    """Yields the chunks of a tree, in the loop's thread. Close it if it is not read to its end."""
 
     def __init__(
         self,
@@ -75,12 +72,12 @@ class SnapshotReader:
         checkpoint: Checkpoint,
         clock: Callable[[], float],
         replaced: Mapping[bytes, bytes] = _NOTHING,
-        look: Callable[[bytes, bytes], None] | None = None,
+        look: Callable[[bytes], None] | None = None,
     ) -> None:
-        """Use `begin` for a whole tree. Takes over a hold on the view.
+        """Take over one reference to the view; see also `begin`.
 
-        `replaced`: rows, by their keys, that are sent with another value. `look` is shown the key
-        and stored value of each node before it is sent.
+        `replaced` maps row keys to the values to send instead. `look` gets the record of each znode
+        before it is sent.
         """
         self.checkpoint = checkpoint
         self._replaced = replaced
@@ -95,14 +92,14 @@ class SnapshotReader:
         self._counts = [0, 0]
         self._is_closed = False
         self.is_over = False
-        """The last chunk was made."""
+        """Whether the last chunk was produced."""
         self._chunks = self._all_chunks()
 
     @classmethod
     def begin(
         cls, tree: TreeStore, *, clock: Callable[[], float] = monotonic
     ) -> "SnapshotReader | None":
-        """Export the tree as of its last flush; None while an old flush is still unfinished."""
+        """Export the tree's last checkpoint; None while the tree cannot be shared yet."""
         shared = tree.share()
         if shared is None:
             return None
@@ -132,7 +129,7 @@ class SnapshotReader:
             raise
 
     def close(self) -> None:
-        """Let go of the tree; may be repeated."""
+        """Release the view; may be repeated."""
         if not self._is_closed:
             self._is_closed = True
             self._chunks.close()
@@ -155,7 +152,7 @@ class SnapshotReader:
                 if kind is _Kind.ROWS:
                     stored = self._replaced.get(key, stored)
                 elif self._look is not None:
-                    self._look(key, stored)
+                    self._look(record_in(key, stored))
                 parts += (_RECORD.pack(len(key), len(stored)), key, stored)
                 size += len(key) + len(stored)
                 self._counts[kind is _Kind.ROWS] += 1
@@ -174,7 +171,7 @@ class SnapshotReader:
 
 
 def _free_bytes(tree: Environment) -> int:
-    """Return what is left for the files that grow meanwhile: the log may have its own volume."""
+    """Return the free space of the tree's or the log's volume, whichever has less."""
     return min(free_bytes(tree.path), free_bytes(tree.path.with_name(LOG)))
 
 
@@ -183,14 +180,14 @@ Records = list[tuple[bytes, bytes]]
 
 
 class ChunkReader:
-    """Chunks as they come: each is checked, and so is that none is missing."""
+    """Checks and decodes the chunks of a snapshot, in order."""
 
     def __init__(self) -> None:
         self._next_number = 0
         self._kind: _Kind | None = None
         self._counts = [0, 0]
         self.checkpoint = Checkpoint()
-        """Where the tree stands; known after the first chunk."""
+        """The snapshot's position; known after the first chunk."""
 
     @property
     def is_complete(self) -> bool:
@@ -203,7 +200,7 @@ class ChunkReader:
         return sum(self._counts)
 
     def take(self, chunk: bytes) -> tuple[Records, Records]:
-        """Return the nodes and the rows in the next chunk; SnapshotError when it is not that."""
+        """Return the znodes and rows of the next chunk; raises SnapshotError."""
         kind, body = self._opened(chunk)
         found: Records = []
         try:
@@ -225,7 +222,7 @@ class ChunkReader:
         return ([], found) if kind is _Kind.ROWS else (found, [])
 
     def _opened(self, chunk: bytes) -> tuple[_Kind, bytes]:
-        """Check the frame of a chunk."""
+        """Check a chunk's header; return its kind and body."""
         if len(chunk) < _FRAME.size:
             raise SnapshotError("a chunk is too short")
         checksum, number, kind = _FRAME.unpack_from(chunk)
@@ -233,21 +230,18 @@ class ChunkReader:
             raise SnapshotError(f"chunk {self._next_number} is damaged")
         if number != self._next_number:
             raise SnapshotError(f"chunk {number} came where {self._next_number} was due")
-        if kind not in _FOLLOWERS[self._kind]:
+        if kind not in _NEXT_KINDS[self._kind]:
             raise SnapshotError(f"chunk {number} is of a kind that cannot stand there")
         return _Kind(kind), chunk[_FRAME.size :]
 
 
 class SnapshotWriter:
-    """A tree that is being received, in a folder that no log names yet.
-
-    `feed` and `finish` block on the disk, in any thread; or `abort`.
-    """
+    """Stores a snapshot as a new tree. `feed` and `finish` block on the disk, in any thread."""
 
     def __init__(self, path: Path) -> None:
-        """Make the folder, which must not be there."""
+        """Create the folder, which must not exist."""
         path.mkdir(FOLDER_MODE)
-        # Nothing needs to be durable before the end: until then the folder has no name.
+        # # Nothing needs to be durable before `finish`: the log does not name this tree yet.
         self._environment = Environment.open(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree
         )
@@ -257,7 +251,7 @@ class SnapshotWriter:
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """Where the tree stands; known after the first chunk."""
+        """The snapshot's position; known after the first chunk."""
         return self._incoming.checkpoint
 
     @property
@@ -266,7 +260,7 @@ class SnapshotWriter:
         return self._incoming.is_complete
 
     def feed(self, chunk: bytes) -> None:
-        """Take in the next chunk; SnapshotError when it is not that."""
+        """Store the next chunk; raises SnapshotError."""
         self.put(*self._incoming.take(chunk))
         self._unsynced_bytes += len(chunk)
         if self._unsynced_bytes > UNSYNCED_BYTES_MAX:
@@ -274,16 +268,13 @@ class SnapshotWriter:
             self._unsynced_bytes = 0
 
     def put(self, nodes: Records, rows: Records) -> None:
-        """Store records that were checked; SnapshotError when they are not in order."""
+        """Store verified records; raise SnapshotError if they are out of order."""
         for database, records in ((self._file.nodes, nodes), (self._file.rows, rows)):
             if records:
                 self._put(database, records)
 
     def finish(self, checkpoint: Checkpoint | None = None) -> Checkpoint:
-        """Make the tree durable, its folder's name included, and let go of it.
-
-        `checkpoint`: where it stands, for who did not `feed` it.
-        """
+        """Make the tree durable, and close it. A caller that used `put` passes the checkpoint."""
         assert checkpoint is not None or self.is_complete, "the last chunk has not come"
         checkpoint = checkpoint or self.checkpoint
         transaction = self._environment.write()
@@ -295,7 +286,7 @@ class SnapshotWriter:
         return checkpoint
 
     def abort(self) -> None:
-        """Let go of what came; the folder is to be removed."""
+        """Close the tree; the caller removes its folder."""
         self._environment.close()
 
     def _put(self, database: Database, records: Records) -> None:
@@ -312,18 +303,18 @@ class SnapshotWriter:
         self._environment.commit(transaction)
 
 
-_FOLLOWERS: Final[dict[_Kind | None, tuple[_Kind, ...]]] = {
+_NEXT_KINDS: Final[dict[_Kind | None, tuple[_Kind, ...]]] = {
     None: (_Kind.HEAD,),
     _Kind.HEAD: (_Kind.NODES, _Kind.ROWS, _Kind.END),
     _Kind.NODES: (_Kind.NODES, _Kind.ROWS, _Kind.END),
     _Kind.ROWS: (_Kind.ROWS, _Kind.END),
     _Kind.END: (),
 }
-"""Which chunks may come after one of a kind."""
+"""The kinds of chunk that may follow each kind."""
 
 
 def _records_in(body: bytes) -> Records:
-    """Read the records of a chunk; each one's own checksum is checked as well."""
+    """Decode the records of a chunk, and verify the checksum of each."""
     records = []
     at = 0
     while at < len(body):

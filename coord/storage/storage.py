@@ -78,16 +78,16 @@ class Storage:
         return cls(folder, log, tree, cache_bytes, damaged_index, warnings)
 
     def applied_index(self) -> int:
-        """Return up to where entries need not be applied again, or cannot be."""
+        """Return the tree's last applied index; the log's base if the tree is lacking."""
         return self.log.base.index if self.lacks_tree else self.tree.point.index
 
     def configuration(self) -> bytes:
-        """Return the configuration in force there, encoded; b"" when only the log has it."""
+        """Return the encoded configuration at that index; b"" if only an entry has it."""
         return self.log.configuration if self.lacks_tree else self.tree.configuration
 
     @property
     def is_new(self) -> bool:
-        """Nothing was ever stored here, so it names no members."""
+        """Whether nothing was ever stored here."""
         return not self.configuration() and not self.log.last_index
 
     def hard_state(self) -> HardState:
@@ -97,7 +97,7 @@ class Storage:
         return attrs.evolve(hard, commit_index=commit_index)
 
     def write_ahead(self) -> None:
-        """Let the log write ahead, for no older release is to use this folder any more.
+        """Begin to use the write-ahead file, which locks the first release out of this folder.
 
         Blocks on the disk; may run in any thread.
         """
@@ -105,11 +105,11 @@ class Storage:
         self.log.write_ahead()
 
     def map_space(self) -> tuple[int, int]:
-        """Return how long the tree's file may become, and what is left of that: see `ulimit -v`."""
+        """Return the size limit of the tree's file, and how much of it is left: see `ulimit -v`."""
         return self.tree.file.environment.map_space
 
     def begin_import(self) -> tuple[str, SnapshotWriter]:
-        """Return a new tree to be received, and its name."""
+        """Return the name and the writer of a new tree, for a snapshot."""
         name = self.folder.new_tree()
         return name, SnapshotWriter(self.folder.tree_path(name))
 
@@ -119,28 +119,28 @@ class Storage:
         self.folder.remove_tree(name)
 
     def install(self) -> None:
-        """Serve the tree that the log names now, and remove the old one.
+        """Switch to the tree that the log names now, and remove the old one.
 
-        No flush of the old one may be under way; transfers of it end with TransferExpired.
+        No checkpoint may be in progress. Transfers of the old tree end with TransferExpired.
         """
-        self.log.finish()  # or it might still tell the old name
+        self.log.finish()  # # else the log may still show the old name
         self.tree.close()
-        # Another one may have been received meanwhile, and the log be about to name it.
+        # # A newer tree may have arrived meanwhile, which the log is about to name.
         self.folder.remove_trees(self.log.tree, but_newer=True)
         self.tree = recovery.open_tree(self.folder, self.log, self._cache_bytes)
         self.lacks_tree = False
 
     def distrust_tree(self, reason: str) -> None:
-        """Say durably that the tree is wrong or damaged; no write of the log may be under way.
+        """Record durably that the tree is wrong or damaged; no log write may be in flight.
 
-        Not if the log names another one by now: that is whole, and has a later configuration.
+        Does nothing if the log already names another tree.
         """
         self.log.finish()
         if self.tree.file.environment.path.name == self.log.tree:
             self.log.distrust_tree(reason, self.tree.configuration)
 
     def close(self) -> None:
-        """Let go of everything; a flush under way must have been aborted."""
+        """Close everything. A checkpoint in progress must have been aborted."""
         self.tree.close()
         self.log.close()
         self.folder.close()

@@ -1,17 +1,16 @@
-"""The tree as it lies in LMDB: where its records are, and how ranges of them are read.
+"""The layout of the tree in LMDB, and reads of key ranges.
 
     nodes     hash of the parent's path, 16 bytes | 0 | name                 -> record
               hash of the parent's path, 16 bytes | 1 | hash of the name, 32 -> length, name, record
     rows      table | key                                                    -> value
     journal   number of a piece                                              -> piece: see `flush`
-    state     `point`, and `journal` while a flush is being folded: the number of its pieces
+    state     `point`; and `journal`, the number of pieces, while a journal is being merged
 
-Every value has a checksum. LMDB's keys have at most 511 bytes, so the second form of a node is for
-names of more than 494; the byte between keeps a name from ever passing for a hash. So the children
-of a znode are one range. The root is the child of the empty path that has the empty name; its own
-children have the empty path for a parent too, and names.
+Every value has a checksum. LMDB's keys have at most 511 bytes, so names over 494 bytes use the
+second form. The children of a znode are one key range. The root has the empty path as its parent
+and the empty name; its children have the same parent path.
 
-The hashes are keyed: whoever chooses paths cannot make two of them meet.
+The hashes are keyed, so a client cannot choose paths that collide.
 """
 
 from collections.abc import Generator, Iterator
@@ -35,9 +34,9 @@ from coord.storage.pages import Scrub, ScrubCursor
 DATABASES: Final = {b"nodes": True, b"rows": True, b"journal": True, b"state": True}
 """The databases of a tree, and whether all their values have a checksum to be checked."""
 NAME_MAX: Final = 494
-"""Longest name that stands in a key as it is."""
+"""The longest name that a key holds unhashed."""
 PREFIX_BYTES: Final = 17
-"""What stands before the name in a key."""
+"""The bytes of a key before the name."""
 TAG_AT: Final = 16
 """Where a key says whether it has the name itself (0) or only its hash (1)."""
 _PLAIN: Final = b"\0"
@@ -45,12 +44,12 @@ _HASHED: Final = b"\1"
 _LENGTH: Final = Struct("<I")
 _POINT: Final = Struct(">qqQ")
 _PREFIXES_MAX: Final = 4096
-"""Parents whose hash is kept at hand: about 1 MB with common paths; then begun anew."""
+"""How many parents' hashes are cached, in about 1 MB. A full cache is cleared."""
 _PREFIXES_BYTES_MAX: Final = 1 << 20
 
 
 class PathKeys:
-    """Paths to keys and back, under one secret key."""
+    """Turns paths into LMDB keys, under one secret."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret[: blake2b.MAX_KEY_SIZE]
@@ -63,17 +62,17 @@ class PathKeys:
         return self.key_below(self.prefix_below(parent), name)
 
     def key_below(self, prefix: bytes, name: bytes) -> bytes:
-        """Return the key of a znode from what the keys of its parent's children begin with."""
+        """Return the key of a znode, given its parent's `prefix_below`."""
         if len(name) <= NAME_MAX:
             return prefix + name
         return prefix[:-1] + _HASHED + blake2b(name, digest_size=32, key=self._secret).digest()
 
     def prefix_below(self, parent: bytes) -> bytes:
-        """Return what the keys of a parent's children begin with, where the names are plain."""
+        """Return the key prefix of a parent's children with unhashed names."""
         return self._prefixes.get(parent) or self._add_prefix(parent)
 
     def prefixes_below(self, parent: bytes) -> tuple[bytes, bytes]:
-        """Return what the keys of a parent's children begin with: plain names, hashed names."""
+        """Return both key prefixes of a parent's children: for unhashed and for hashed names."""
         prefix = self.prefix_below(parent)
         return prefix, prefix[:-1] + _HASHED
 
@@ -97,6 +96,11 @@ def record_behind_name(value: bytes) -> bytes:
     return value[_LENGTH.size + _LENGTH.unpack_from(value)[0] :]
 
 
+def record_in(key: bytes, value: bytes) -> bytes:
+    """Return the record in a znode's value, whichever form its key has."""
+    return record_behind_name(value) if key[TAG_AT] else value
+
+
 def name_in(value: bytes) -> bytes:
     """Return the name of a znode whose key has only the hash of it."""
     return value[_LENGTH.size : _LENGTH.size + _LENGTH.unpack_from(value)[0]]
@@ -104,12 +108,12 @@ def name_in(value: bytes) -> bytes:
 
 @frozen
 class Checkpoint:
-    """The place in the log up to which a tree is flushed."""
+    """The log position that a tree's file has reached."""
 
     position: LogPosition = ORIGIN
     """The tree is the state after this entry."""
     configuration: bytes = b""
-    """The configuration in force there, opaque here; b"" for none."""
+    """The encoded configuration at that position; b"" for none."""
 
     def encode(self) -> bytes:
         """Return it as it is stored."""
@@ -134,7 +138,7 @@ class TreeFile:
 
     @property
     def reusable_bytes(self) -> int:
-        """Bytes of its pages that hold nothing."""
+        """Bytes of free pages in the file."""
         transaction = self.environment.read()
         databases = self.nodes, self.rows, self.journal, self.state
         try:
@@ -145,11 +149,11 @@ class TreeFile:
             transaction.abort()
 
     def put_state(self, transaction: Transaction, name: bytes, value: bytes) -> None:
-        """Store a value beside the tree."""
+        """Store a value in the database `state`."""
         transaction.put(name, with_checksum(name, value), db=self.state)
 
     def get_state(self, transaction: Transaction, name: bytes) -> bytes | None:
-        """Return such a value; None when there is none."""
+        """Return a value from the database `state`; None if it is missing."""
         stored = transaction.get(name, db=self.state)
         if stored is None:
             return None
@@ -160,42 +164,42 @@ class TreeFile:
 
 
 class SharedTransaction:
-    """A read transaction that the tree, transfers and listings may share."""
+    """A reference-counted read transaction, shared by the tree, transfers and listings."""
 
     def __init__(self, file: TreeFile) -> None:
         self.transaction = file.environment.read()
         self._holders = 1
 
     def hold(self) -> "SharedTransaction":
-        """Keep it open for one more."""
+        """Add a reference."""
         self._holders += 1
         return self
 
     def release(self) -> None:
-        """Let go; the last one closes it."""
+        """Drop a reference; the last one ends the transaction."""
         self._holders -= 1
         if self._holders == 0:
             self.transaction.abort()
 
 
 class StoredListing:
-    """Values read from a view as they are asked for; implements `state.store.Listing`.
+    """Reads values from a view on demand; implements `state.store.Listing`.
 
-    The view keeps LMDB from reusing pages, so whoever holds a listing must get on with it.
+    The view keeps LMDB from reusing pages, so a listing must not stay open for long.
     """
 
     def __init__(self, view: SharedTransaction, values: Generator[bytes, None, None]) -> None:
-        """Takes over a hold on the view that `values` reads."""
+        """Take over one reference to the view that `values` reads."""
         self._view = view
         self._values = values
         self._is_closed = False
 
     def take(self, count: int) -> list[bytes]:
-        """Return the next ones, at most `count`; none when there are no more."""
+        """Return up to `count` more values; none at the end."""
         return list(islice(self._values, count))
 
     def close(self) -> None:
-        """Let go of the view; may be repeated."""
+        """Release the view; may be repeated."""
         if not self._is_closed:
             self._is_closed = True
             self._values.close()
@@ -203,37 +207,33 @@ class StoredListing:
 
 
 _BYTES_MAX: Final = 1 << 20
-"""Then no more parents are entered until the next flush: some 4,000 with short paths. The bounds
-are not counted: each is as long as a name."""
+"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths. The
+bounds themselves are not counted; each is as long as a name."""
 
 
 class NameBounds:
-    """Upper bounds of the names of children in LMDB: what lies above is a new name without a look.
+    """Caches the greatest child name of each parent in LMDB, to save lookups of new names.
 
-    Names given by a counter or a clock rise, and every birth must know that its name is not taken.
-    One look for the greatest name below a parent answers for all names behind it, until the next
-    flush: a read transaction sees the same as long as it is open.
+    Each create must check that its name is free, and names from a counter or a clock rise. One
+    lookup of the greatest name answers for all higher names, until the next checkpoint.
     """
 
     def __init__(self, transaction: Transaction, database: Database) -> None:
         self._transaction = transaction
         self._database = database
-        # By parent: there is no child of this name or a greater one, of those with plain names.
+        # # By parent: no unhashed child has this name or a greater one.
         self._names: dict[bytes, bytes] = {}
-        # Parents of which one child was looked for in vain, and whose bounds are not known yet.
+        # # Parents with one failed lookup, whose bound is not known yet.
         self._missed: set[bytes] = set()
         self._bytes = 0
 
     def excludes(self, parent: bytes, name: bytes) -> bool:
-        """Whether it is known that there is no child of this name, nor of a greater one.
-
-        Never known of names that are too long to stand in a key.
-        """
+        """Tell whether it is known that no child has this unhashed name or a greater one."""
         end = self._names.get(parent)
         return end is not None and name >= end and len(name) <= NAME_MAX
 
     def note_miss(self, parent: bytes, keys: PathKeys) -> None:
-        """A child was looked for in vain: the second time, find out where its siblings end."""
+        """Count a failed lookup of a child. The second one for a parent fetches its bound."""
         if parent in self._missed:
             self._missed.remove(parent)
             self._names[parent] = self._find(parent, keys)
@@ -257,7 +257,7 @@ def stored_names(
     path: bytes,
     changed: dict[bytes, bool],
 ) -> Iterator[bytes]:
-    """Go through the names that LMDB has below a path, but for those that changed."""
+    """Yield the names of a znode's children in LMDB, except those in `changed`."""
     plain, hashed = keys.prefixes_below(b"" if path == b"/" else path)
     with _finding_damage(), view.transaction.cursor(db=file.nodes) as cursor:
         for key in _keys_from(scrub, b"nodes", cursor, plain):
@@ -280,7 +280,7 @@ def stored_names(
 def stored_children(
     view: SharedTransaction, scrub: Scrub | None, file: TreeFile, keys: PathKeys, path: bytes
 ) -> Generator[tuple[bytes, bytes], None, None]:
-    """Go through the paths and records that LMDB has right below a node other than the root."""
+    """Yield path and record of each child in LMDB; `path` is not the root."""
     start = keys.prefix_below(path)[:TAG_AT]
     with _finding_damage(), view.transaction.cursor(db=file.nodes) as cursor:
         for key, stored in _items_from(scrub, b"nodes", cursor, start):
@@ -298,7 +298,7 @@ def stored_children(
 def stored_rows(
     view: SharedTransaction, scrub: Scrub | None, file: TreeFile, start: bytes, least: bytes = b""
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Go through the rows in LMDB that begin so, but for those below `least`."""
+    """Yield the rows in LMDB whose keys begin with `start`, from `least` on."""
     with _finding_damage(), view.transaction.cursor(db=file.rows) as cursor:
         for row, stored in _items_from(scrub, b"rows", cursor, max(start, least)):
             if not row.startswith(start):
@@ -307,7 +307,7 @@ def stored_rows(
 
 
 def verified_row(row: bytes, stored: bytes) -> bytes:
-    """Return the value of a row as it is stored; raises DamagedTree."""
+    """Return a row's value without its checksum; raises DamagedTree."""
     value = verified(row, stored)
     if value is None:
         raise DamagedTree(f"a row of the table {Table(row[0]).name} is damaged")
@@ -321,7 +321,7 @@ def shown(path: bytes) -> str:
 
 @contextmanager
 def _finding_damage() -> Iterator[None]:
-    """Turn what LMDB says against its own pages into ours."""
+    """Turn LMDB's errors into DamagedTree."""
     try:
         yield
     except lmdb.Error as error:
@@ -331,7 +331,6 @@ def _finding_damage() -> Iterator[None]:
 def _keys_from(
     scrub: Scrub | None, name: bytes, cursor: "lmdb.Cursor[bytes]", start: bytes
 ) -> Iterator[bytes]:
-    """Go through the keys of a database from one on."""
     passage = None if scrub is None else ScrubCursor(scrub, name, start)
     found = cursor.iternext(values=False) if cursor.set_range(start) else iter(())
     return found if passage is None else _passed_keys(passage, found)
@@ -340,7 +339,6 @@ def _keys_from(
 def _items_from(
     scrub: Scrub | None, name: bytes, cursor: "lmdb.Cursor[bytes]", start: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Go through the keys and values of a database from one on."""
     passage = None if scrub is None else ScrubCursor(scrub, name, start)
     found = cursor.iternext() if cursor.set_range(start) else iter(())
     return found if passage is None else _passed_items(passage, found)

@@ -9,7 +9,7 @@ import pytest
 from coord.consensus.log import ORIGIN, HardState, LogPosition, VoteState, position_after
 from coord.storage.errors import DamagedEntry, DamagedLog
 from coord.storage.log import TRIM_MAX
-from coord.storage.log_format import EPOCH_S, raised
+from coord.storage.log_format import EPOCH_S, next_start
 from tests.storage.samples import flip_bit, history, opened_log, persist, snapshot_named
 
 
@@ -37,7 +37,7 @@ def test_the_birth_number_stays_and_the_start_counter_rises(log, open_log, tmp_p
     log.outrun(10**9)
     assert open_log().start == 10**9 + 1
     monkeypatch.setattr(time, "time", lambda: 1e10)  # the year 2286
-    assert raised(None) < (1 << 32) - 10**7, "or no write could bear it"
+    assert next_start(None) < (1 << 32) - 10**7, "or no write could bear it"
 
 
 @either_way
