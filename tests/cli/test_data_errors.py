@@ -14,7 +14,7 @@ from coord.storage.errors import DataFolderError, DiskFull
 
 CONFIG = """id = 1
 data_dir = "data"
-[[replica]]
+[[replicas]]
 id = 1
 peer = "127.0.0.1:2888"
 client = "127.0.0.1:2181"
