@@ -68,6 +68,7 @@ class ArchiveScrub:
         logs = [files.path(number, "log") for number in files.logs]
         paths = logs + [files.path(each, "backup") for each in (*files.backups, *files.unusable)]
         self._read = {path: self._read[path] for path in paths if path in self._read}
+        self._told = {each for each in self._told if each.number in files.logs}
         due = [path for path, last in self._read.items() if now_s - last.read_s > READ_AGAIN_S]
         found: list[Damage] = []
         for done, path in enumerate(paths):

@@ -1,0 +1,188 @@
+"""Each long-lived object of storage goes through an episode twice, and keeps nothing of it."""
+
+import os
+
+import pytest
+
+from coord.consensus.log import HardState, position_after
+from coord.storage import snapshots, write_ahead
+from coord.storage.archive import ArchiveWriter, GapError, stretches_in
+from coord.storage.archive_scrub import READ_AGAIN_S, ArchiveScrub
+from coord.storage.backups import Backup
+from coord.storage.errors import SnapshotError, TransferExpired
+from coord.storage.flush import FlushLimits
+from coord.storage.log_file import LARGE_BYTES
+from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
+from tests.episodes import twice
+from tests.storage.samples import (
+    everything,
+    fill,
+    flip_bit,
+    flush_all,
+    history,
+    persist,
+    snapshot_named,
+)
+from tests.storage.survivors import StoredReplica
+from tests.storage.test_archive import Followed
+
+LOG_MOVES_ON = {
+    "_state": "where the log stands",
+    "_next_state": "the same",
+    "_transaction_number": "a counter",
+    "cycle": "names the last transaction",
+    "_marked": "the same",
+}
+TREE_MOVES_ON = {"_flushed": "the last checkpoint"}
+TREE_CACHES = {"_cache": "bounded in bytes", "_keys": "bounded in bytes"}
+
+
+@pytest.fixture(autouse=True)
+def no_descriptor_is_left():
+    before = len(os.listdir("/dev/fd"))  # noqa: PTH208 - only the count matters
+    yield
+    assert len(os.listdir("/dev/fd")) <= before  # noqa: PTH208
+
+
+def appended(log, count, end=None):
+    entries = history(count, after=end or log.hard.reach)
+    return [persist(*entries, hard=HardState(1, 1, 0, 0, position_after(entries[-1])))]
+
+
+def test_staged_frames_leave_nothing_once_a_transaction_has_taken_them_over(open_log):
+    def fill_the_file(log):
+        end, staged = log.hard.reach, 0
+        while log.stage(persists := appended(log, 2, end)):
+            end, staged = persists[0].hard.reach, staged + 1
+        for _ in range(staged):
+            log.commit()
+        log.finish()
+        shown = log.read(end.index - 2 * staged + 1, end.index, 1 << 20)
+        log.write([persist(truncate_after=end.index)], end.index, os.urandom(LARGE_BYTES + 1))
+        return staged, len(shown), log.base == end
+
+    log = open_log()
+    log.write_ahead()
+    moving = LOG_MOVES_ON | {"_descriptors": "their order"}
+    assert twice(log, fill_the_file, may_differ=moving) == (write_ahead.UNDER_WAY_MAX, 8, True)
+
+
+def test_a_repair_leaves_no_hidden_entry(open_log, tmp_path):
+    def damage_and_repair(log):
+        start, persists = log.hard.reach, appended(log, 4)
+        log.write(persists)
+        flip_bit(tmp_path / "log", b"entries", (start.index + 2).to_bytes(8, "big"), 20)
+        damaged = log.find_damage(start)
+        log.write([persist(*persists[0].entries[1:])])
+        return damaged - start.index, log.find_damage(start), log.last_index - start.index
+
+    assert twice(open_log(), damage_and_repair, may_differ=LOG_MOVES_ON) == (2, None, 4)
+
+
+@pytest.mark.parametrize("pages", [0, 4000], ids=["with a journal", "without"])
+def test_a_checkpoint_leaves_no_change_in_memory(open_tree, pages):
+    def change_and_undo(tree):
+        listing, absent = tree.listing(b"/"), [b"/parent1/new%d" % n for n in range(3)]
+        assert not any(map(tree.get, absent))
+        for path in absent:
+            tree.add(path, b"new")
+        flush_all(tree, tree.point.index + 1)
+        found = [tree.get(path) for path in absent]
+        for path in absent:
+            tree.delete(path)
+        listing.close()
+        flush_all(tree, tree.point.index + 1)
+        return found, listing._view._holders
+
+    tree = open_tree(limits=FlushLimits(pages=pages))
+    fill(tree, 30)
+    flush_all(tree, 1)
+    found = twice(tree, change_and_undo, may_differ=TREE_MOVES_ON, may_grow=TREE_CACHES)
+    assert found == (3 * [b"new"], 0)
+
+
+def test_a_transfer_or_a_backup_gives_its_view_back_however_it_ends(tmp_path):
+    def export(tree):
+        clock = iter((0, IDLE_SECONDS_MAX + 1))
+        with pytest.raises(TransferExpired):
+            next(SnapshotReader.begin(tree, clock=clock.__next__))
+        for reader in (SnapshotReader.begin(tree), Backup.begin(tree, 0)):
+            next(reader)
+            reader.close()
+            reader.close()
+        assert Backup.begin(tree, 0, least_index=99) is None
+        return list(SnapshotReader.begin(tree)), list(Backup.begin(tree, 0))
+
+    replica = StoredReplica(tmp_path)
+    replica.run("create /a x")
+    replica.flush()
+    twice(replica.storage.tree, export)
+    replica.storage.close()
+
+
+def test_a_snapshot_that_restarts_replaces_a_distrusted_tree(start, open_tree, monkeypatch):
+    def fetch_again(storage):
+        storage.distrust_tree("it differs")
+        flush_all(source, source.point.index + 1)
+        chunks = list(SnapshotReader.begin(source))
+        name, writer = storage.begin_import()
+        writer.feed(chunks[0])
+        with pytest.raises(SnapshotError):
+            writer.feed(chunks[2])
+        writer.abort()
+        storage.discard(name)
+        name, writer = storage.begin_import()
+        for chunk in chunks:
+            writer.feed(chunk)
+        storage.log.write([persist(snapshot=snapshot_named(name, writer.finish().position))])
+        storage.install()
+        return storage.log.distrust, storage.folder.trees() == [name], everything(storage.tree)
+
+    monkeypatch.setattr(snapshots, "CHUNK_BYTES", 500)
+    source = open_tree()
+    fill(source, 30)
+    found = twice(start(), fetch_again, may_differ=LOG_MOVES_ON, may_grow={"tree": "another one"})
+    assert found == ("", True, everything(source))
+
+
+@pytest.fixture
+def followed(tmp_path):
+    followed = Followed(tmp_path)
+    followed.replica.run("create /a 0")
+    followed.back_up()
+    followed.archive.go_on_after_newest()
+    yield followed
+    followed.archive.close()
+    followed.replica.storage.close()
+
+
+def test_a_follower_bridges_a_gap_and_keeps_one_backup(followed):
+    def miss_entries(archive: ArchiveWriter):
+        followed.replica.run("set /a 1")
+        followed.add_log()
+        followed.replica.run("set /a 2; set /a 3")
+        with pytest.raises(GapError):
+            archive.append(0, followed.new_entries[1:])
+        followed.back_up()
+        archive.go_on_after_newest()
+        archive.keep(1)
+        return len([*archive.folder.iterdir()]), [x.loss for x in stretches_in(archive.folder)]
+
+    moving = {"position": "the last entry", "newest": "the last backup"}
+    assert twice(followed.archive, miss_entries, may_differ=moving) == (4, [None])
+
+
+def test_a_scrub_forgets_removed_files_and_their_damage(followed):
+    def damage_and_replace(scrub):
+        [backup] = followed.archive.folder.glob("*.backup")
+        backup.write_bytes(backup.read_bytes()[:-1])
+        found = [len(scrub.look(next(clock))) for _ in range(2)]
+        followed.back_up()
+        followed.archive.keep(1)
+        return found, scrub.look(next(clock))
+
+    clock = (READ_AGAIN_S * n for n in range(9))
+    scrub = ArchiveScrub(followed.archive.folder)
+    scrub.look(next(clock))
+    found = twice(scrub, damage_and_replace, may_differ={"_read": "other files"})
+    assert found == ([1, 0], [])
