@@ -51,7 +51,9 @@ class Logged:
     def append(self, kind: EntryKind, payload: bytes) -> None:
         entry = make_entry(self.point, EPOCH, kind, payload)
         self.point = position_after(entry)
-        hard = HardState(EPOCH, EPOCH, max(0, entry.index - 2), 1, self.point)
+        if kind == EntryKind.CONFIGURATION:
+            self._configured_at = entry.index
+        hard = HardState(EPOCH, EPOCH, max(0, entry.index - 2), self._configured_at, self.point)
         self._storage.log.write([Persist(1, hard, None, (entry,))])
 
     def __getattr__(self, name: str) -> Any:

@@ -1,5 +1,7 @@
 """A folder with backups and the log since: what of it is kept, and the state of any moment."""
 
+import errno
+import os
 from functools import partial
 
 import attrs
@@ -13,9 +15,15 @@ from coord.consensus.log import EntryKind, make_entry
 from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
+from coord.operations.slices import Budget
+from coord.storage import archive_scrub
+from coord.storage import replay as replaying
 from coord.storage.archive import ArchiveError, ArchiveWriter, GapError, backups_in, stretches_in
+from coord.storage.archive_files import ArchiveFiles, unreadable
 from coord.storage.backups import Backup, without_key
+from coord.storage.catch_up import AppliedState
 from coord.storage.founding import NewEnsemble, restore
+from coord.storage.rehearsal import note_rehearsal, rehearsed_s
 from coord.storage.replay import Replay, WantedState
 from coord.storage.storage import Storage
 from coord.wire.numbers import OpCode
@@ -110,6 +118,19 @@ def test_an_entry_with_many_operations_is_cut_where_it_has_to_be(followed):
     server.machine.apply(batch.encode_entry(server.time_ms, [bundle]), SILENCE)
     followed.add_log()
     assert [followed.at(zxid=before + number) for number in range(4)] == list("5xyz")
+
+
+def test_the_operations_of_an_entry_that_is_cut_share_its_budget(followed):
+    replica = followed.replica
+    replica.run("create:1 /mine x; 2: create:1 /theirs x")
+    replica.flush()
+    closes = [replica.connection(n).operation(OpCode.CLOSE_SESSION, b"") for n in (1, 2, 2)]
+    bundle = batch.encode_bundle(1, 1, replica.server.n + 1, closes)
+    state = AppliedState(replica.storage.tree)
+    state.machine = StateMachine(replica.storage.tree, budget=Budget(entry=1))
+    payload = batch.encode_entry(followed.now_ms, [bundle])
+    state.apply(make_entry(state.point, 1, EntryKind.OPERATIONS, payload), state.machine.zxid + 2)
+    assert state.machine.ephemeral_count == 1
 
 
 def test_a_moment_that_it_lacks_is_refused_and_the_folder_stays_empty(followed):
@@ -299,3 +320,55 @@ def test_a_log_that_is_damaged_before_others_is_told_and_mended_by_the_writer(fo
     followed.add_log()
     assert followed.at() == "6"
     assert check().exit_code == 0
+
+
+def test_a_follower_that_restarts_knows_how_much_has_come_since_the_backup(followed):
+    before = followed.archive.log_bytes
+    followed.fall()
+    assert 0 < before / 2 < followed.archive.log_bytes <= before
+
+
+def test_a_stretch_ends_with_its_last_write_although_a_clock_was_ahead_before(followed):
+    for step_ms in (3_600_000, -3_599_000):
+        followed.replica.server.time_ms += step_ms
+        followed.replica.run("set /a x")
+    followed.add_log()
+    assert stretches_in(followed.archive.folder)[0].until_ms == followed.now_ms
+
+
+def test_the_last_zxid_of_an_ensemble_counts_its_configurations(followed):
+    followed.replica.server.machine.change((1, 2))
+    followed.add_log()
+    files = ArchiveFiles(followed.archive.folder)
+    last = replaying._last_zxid(files, followed.archive.newest)
+    assert last == followed.replica.server.machine.zxid
+
+
+def test_a_finished_log_that_lacks_one_byte_is_damaged_and_not_torn(followed):
+    followed.fall()
+    os.truncate(log := max(followed.archive.folder.glob("*.log")), log.stat().st_size - 1)
+    assert "is cut off" in str(stretches_in(followed.archive.folder)[0].loss)
+
+
+def test_a_backup_that_only_lacks_a_permission_is_not_damaged(tmp_path):
+    denied = PermissionError(errno.EACCES, "denied")
+    assert unreadable(tmp_path / "1.log", denied).fault == "cannot be read: denied"
+    with pytest.raises(PermissionError):
+        unreadable(tmp_path / "1.backup", denied)
+
+
+def test_unchanged_files_are_reread_one_at_a_time(followed):
+    for _ in range(3):
+        followed.back_up()
+    scrub, later_s = archive_scrub.ArchiveScrub(followed.archive.folder), 86_400
+    scrub.look(0)
+    for looks in (1, 2):
+        scrub.look(later_s)
+        reread = sum(each.read_s == later_s for each in scrub._read.values())
+        assert reread == archive_scrub.NEWEST_LOGS + looks
+
+
+def test_only_the_last_rehearsal_is_noted_even_if_the_clock_was_ahead_before(tmp_path):
+    for now_s in (2000, 1000):
+        note_rehearsal(tmp_path, now_s)
+    assert rehearsed_s(tmp_path) == 1000

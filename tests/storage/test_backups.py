@@ -4,22 +4,24 @@ import io
 import os
 import shutil
 
+import attrs
 import pytest
 
 from coord.config import structure
+from coord.consensus.configuration import Configuration, MemberRole
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import AttachRequest
 from coord.state.tree import recompute_digest
 from coord.storage import snapshots
 from coord.storage.archive import ArchiveWriter
-from coord.storage.backups import Backup, BackupError, read
+from coord.storage.backups import Backup, BackupError, read, without_key
 from coord.storage.environment import whole_file
-from coord.storage.errors import DataFolderError
+from coord.storage.errors import DamagedLog, DataFolderError
 from coord.storage.founding import NewEnsemble, Rescue, restore
 from coord.storage.offline import stopped_backup
 from coord.storage.storage import Storage
 from coord.wire.errors import SessionExpired
-from tests.operations.server import TIME_MS
+from tests.operations.server import SETTINGS, TIME_MS
 from tests.state.trees import damaged
 from tests.storage.samples import persist, spoil
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
@@ -225,4 +227,46 @@ def test_of_a_replica_that_was_just_founded_there_is_a_backup_if_it_is_the_only_
     with stopped_backup(tmp_path / "alone", print) as pieces:
         whole(b"".join(pieces))
     with pytest.raises(DataFolderError, match="whether"), stopped_backup(tmp_path / "old", print):
+        pass
+
+
+def test_the_key_of_sessions_does_not_leave_in_the_configuration_before_a_change(replica):
+    replica.server.machine.change((1, 2))
+    replica.flush()
+    log = replica.storage.log
+    [change] = log.read(log.last_index, log.last_index, 0)
+    assert change.payload.count(SETTINGS.password_key) == 2
+    assert SETTINGS.password_key not in without_key(change).payload
+    assert SETTINGS.password_key not in b"".join(Backup.begin(replica.storage.tree, TIME_MS))
+
+
+def test_a_backup_is_never_dated_before_its_last_write(replica):
+    assert Backup.begin(replica.storage.tree, 5).summary.taken_ms == TIME_MS
+
+
+def test_a_restore_keeps_observers_and_lets_the_other_voters_catch_up(backup, tmp_path, start):
+    *voters, last = config(tmp_path).members
+    members = (*voters, attrs.evolve(last, role=MemberRole.OBSERVER))
+    restore(tmp_path / "data", io.BytesIO(backup), NewEnsemble(1, members, None), print)
+    roles = [each.role for each in Configuration.decode(start().configuration()).members]
+    assert roles == [MemberRole.VOTER, MemberRole.LEARNER, MemberRole.OBSERVER]
+
+
+def test_a_voter_that_was_adding_others_does_not_take_its_log_for_committed(tmp_path):
+    replica = StoredReplica(tmp_path / "old", voters=(1,))
+    replica.run("create /a x; create /b x")
+    replica.server.machine.change((1, 2, 3))
+    replica.run("create /unknown x")
+    replica.storage.close()
+    said = []
+    with stopped_backup(tmp_path / "old", said.append) as pieces:
+        assert b"unknown" not in b"".join(pieces)
+    assert "are left out" in said[0]
+
+
+def test_without_its_log_a_folder_with_two_trees_gives_no_backup(replica, tmp_path):
+    replica.storage.close()
+    shutil.copytree(tmp_path / "old" / "tree.1", tmp_path / "old" / "tree.2")
+    shutil.rmtree(tmp_path / "old" / "log")
+    with pytest.raises(DamagedLog, match="No tree"), stopped_backup(tmp_path / "old", print):
         pass

@@ -7,11 +7,12 @@ import pytest
 
 from coord.consensus.log import HardState, VoteState, position_after
 from coord.storage.catch_up import flush_all
-from coord.storage.errors import DamagedEntry, DamagedLog
+from coord.storage.environment import Environment
+from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
 from coord.storage.log_file import FLUSHED
 from coord.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.storage import ahead_flips
-from tests.storage.samples import history, persist, plant
+from tests.storage.samples import flip_bit, history, persist, plant
 
 ENTRIES = history(9)
 
@@ -181,3 +182,36 @@ def test_a_shorter_history_of_a_later_epoch_replaces_damaged_entries(storage, st
 def test_one_of_three_replicas_serves_again_after_a_flipped_bit_or_says_why_not(tmp_path):
     outcomes = ahead_flips.play(tmp_path, sample=40, rest=3, seed=1)
     assert set(outcomes) == set(ahead_flips.OUTCOMES)
+
+
+def test_the_first_frame_proves_that_its_transaction_is_not_torn(storage, start, folder):
+    mark = (folder / FLUSHED).read_bytes()
+    storage.log.write([persist(truncate_after=2), *appending(3, 4)])
+    storage.log.write(appending(5, 5, promised=2))
+    (folder / FLUSHED).write_bytes(mark)
+    flip_bit(folder, b"entries", (3).to_bytes(8, "big"), 20)
+    storage = start(may_lack_tree=True)
+    assert (storage.damaged_index, storage.log.hard) == (3, hard_at(5, promised=2))
+
+
+def test_a_start_that_fails_keeps_the_proof_of_flushed_frames(storage, start, folder, monkeypatch):
+    def fail(_environment):
+        raise StorageFailed("EIO")
+
+    storage.log.write(appending(3, 3))
+    with monkeypatch.context() as failing, pytest.raises(StorageFailed):  # noqa: PT012
+        failing.setattr(Environment, "flush", fail)
+        start()
+    damage(folder, 0)
+    with pytest.raises(DamagedLog, match="ahead is damaged"):
+        start()
+
+
+def test_a_repair_that_lacks_one_committed_entry_goes_on_after_a_restart(storage, start, folder):
+    storage.log.write(appending(3, 3))
+    storage.log.write([persist(ENTRIES[3], hard=attrs.evolve(hard_at(4), commit_index=4))])
+    damage(folder, 0)
+    storage = start(may_lack_tree=True)
+    storage.write_ahead()
+    storage.log.write([persist(ENTRIES[2])])
+    assert start(may_lack_tree=True).damaged_index == 4

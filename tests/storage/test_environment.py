@@ -101,3 +101,12 @@ def test_a_file_that_does_not_fit_into_the_addresses_is_refused_with_a_reason(tm
     addresses(4 << 30)
     with pytest.raises(DataFolderError, match=r"6144 MiB\) does not fit .*ulimit -v"):
         map_bytes_for(file, 1 << 40)
+
+
+@pytest.mark.parametrize(("file_gib", "map_gib"), [(1, 2), (1.5, 8)])
+def test_a_map_lets_its_file_double(tmp_path, addresses, file_gib, map_gib):
+    file = tmp_path / "data.mdb"
+    file.touch()
+    os.truncate(file, int(file_gib * (1 << 30)))
+    addresses(16 << 30)
+    assert map_bytes_for(file, 1 << 40) == map_gib << 30

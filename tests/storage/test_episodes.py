@@ -39,9 +39,9 @@ TREE_CACHES = {"_cache": "bounded in bytes", "_keys": "bounded in bytes"}
 
 @pytest.fixture(autouse=True)
 def no_descriptor_is_left():
-    before = len(os.listdir("/dev/fd"))  # noqa: PTH208 - only the count matters
+    before = len(os.listdir("/dev/fd"))
     yield
-    assert len(os.listdir("/dev/fd")) <= before  # noqa: PTH208
+    assert len(os.listdir("/dev/fd")) <= before
 
 
 def appended(log, count, end=None):

@@ -112,3 +112,30 @@ def test_a_full_map_is_recognised(open_tree):
         flush.write()
     flush.abort()
     assert issubclass(DiskFull, StorageFailed)
+
+
+def test_a_checkpoint_without_a_journal_drops_an_incomplete_one(trees, open_tree):
+    begin_flush(trees[0], 2).abort()
+    tree = open_tree(limits=LARGE)
+    flush_all(tree, 2)
+    with tree.file.environment.read() as transaction:
+        assert transaction.stat(tree.file.journal)["entries"] == 0
+
+
+def test_a_journal_is_merged_in_transactions_of_the_given_size(open_tree):
+    tree = open_tree(limits=FlushLimits(pages=0, records=40, turn=4))
+    fill(tree, 100)  # 212 records
+    merging, commits = begin_flush(tree, 1), 0
+    while not merging.is_done:
+        merging.fill(float("inf"))
+        merging.commit()
+        commits += 1
+    assert commits == 6
+
+
+def test_an_empty_value_in_a_journal_is_no_deletion(open_tree):
+    tree = open_tree(limits=SMALL)
+    fill(tree, 1)
+    tree.put_row(Table.ORIGINS, b"key", b"")
+    begin_flush(tree, 1).abort()
+    assert open_tree().row(Table.ORIGINS, b"key") == b""

@@ -2,11 +2,12 @@
 
 import json
 import stat
+from contextlib import closing
 
 import pytest
 
-from coord.storage.errors import DataFolderError
-from coord.storage.folder import FORMAT, DataFolder
+from coord.storage.errors import DataFolderError, StorageFailed
+from coord.storage.folder import FORMAT, DataFolder, identity_command
 from coord.storage.storage import Storage
 
 
@@ -90,3 +91,26 @@ def test_names_of_trees_are_never_used_twice_at_a_time(tmp_path):
     with pytest.raises(ValueError, match="not the name of a tree"):
         folder.tree_path("../elsewhere")
     folder.close()
+
+
+def test_the_tree_after_the_tenth_is_the_eleventh(start):
+    folder = start().folder
+    for name in ("tree.9", "tree.10"):
+        folder.tree_path(name).mkdir()
+    assert folder.new_tree() == "tree.11"
+
+
+def test_the_trees_of_a_folder_that_took_this_ones_place_are_left_alone(tmp_path):
+    with closing(DataFolder.open(tmp_path / "data", 1)) as folder:
+        folder.path.rename(tmp_path / "moved")
+        (folder.path / "tree.1").mkdir(parents=True)
+        with pytest.raises(StorageFailed, match="gone or replaced"):
+            folder.remove_trees(None)
+    assert (folder.path / "tree.1").exists()
+
+
+def test_the_command_for_a_lost_identity_names_the_folders_format(start):
+    storage = start()
+    assert '"format": 1, "replica": 1' in identity_command(storage.folder.path, 1)
+    storage.write_ahead()
+    assert '"format": 2, "replica": ID' in identity_command(storage.folder.path, None)

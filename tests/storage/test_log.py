@@ -9,7 +9,7 @@ import pytest
 from coord.consensus.log import ORIGIN, HardState, LogPosition, VoteState, position_after
 from coord.storage.errors import DamagedEntry, DamagedLog
 from coord.storage.log import TRIM_MAX
-from coord.storage.log_format import EPOCH_S, next_start
+from coord.storage.log_format import EPOCH_S, next_start, packed_hard, transaction_of, unpacked_hard
 from tests.storage.samples import flip_bit, history, opened_log, persist, snapshot_named
 
 
@@ -178,3 +178,12 @@ def test_votes_behind_the_log_are_told_from_it(log, open_log):
     assert log.hard == hard
     assert log.last_index == 2
     assert log.settled_index == 1
+
+
+@pytest.mark.parametrize(
+    "votes", [{}, {"window": 7}, {"closed": 8}, {"behind": LogPosition(5, 1, (1 << 64) - 1)}]
+)
+def test_each_field_of_the_hard_state_is_stored_with_the_transaction(votes):
+    hard = HardState(4, 3, 2, 1, LogPosition(6, 3, 1 << 63), VoteState(**votes))
+    packed = packed_hard(hard, 9)
+    assert (unpacked_hard(packed), transaction_of(packed)) == (hard, 9)

@@ -92,3 +92,12 @@ def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
     file.write_bytes(renamed)
     with pytest.raises(DamagedLog, match=r"are 10$"):
         recovery.open_log(file.parent)
+
+
+def test_a_page_that_is_neither_used_nor_free_is_damage(file):
+    data = bytearray(file.read_bytes())
+    last_page_at = numbers(data).index(max(numbers(data))) * PAGE + NUMBER_AT - 8
+    data[last_page_at] += 1
+    file.write_bytes(data + bytes(PAGE))
+    with pytest.raises(DamagedLog, match="neither in use nor free"):
+        recovery.open_log(file.parent)

@@ -1,7 +1,7 @@
 """A power cut during a write leaves the log as it was before it or after it: see `power_cuts`."""
 
 import random
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import islice
 
 import pytest
@@ -10,7 +10,7 @@ from coord.consensus.log import ORIGIN, HardState, position_after
 from coord.storage import recovery, write_ahead
 from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
-from coord.storage.log_file import FLUSHED
+from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
 from coord.storage.pages import NUMBER_AT, meta_pages
 from tests.storage.power_cuts import AHEAD_BYTES, PAGE, found_after, play, writes
 from tests.storage.samples import flip_bit, history, persist
@@ -155,3 +155,57 @@ def test_a_flush_that_fails_at_a_start_takes_back_nothing_acknowledged(
     with failing_disk(), pytest.raises(StorageFailed):
         open_log()
     assert open_log().last_index == 2
+
+
+@contextmanager
+def lagging_mark(log, folder):
+    """The writes in this block do not reach the flush mark on disk; the log is closed after it."""
+    mark = (folder / "log" / FLUSHED).read_bytes()
+    yield
+    log.close()
+    (folder / "log" / FLUSHED).write_bytes(mark)
+
+
+def ending_with(*entries, promised=1):
+    return persist(*entries, hard=HardState(promised, 1, 0, 0, position_after(entries[-1])))
+
+
+def test_a_large_record_is_torn_until_the_mark_covers_it(open_log, tmp_path):
+    log, entries = open_log(), history(3)
+    log.write([ending_with(*entries[:2])])
+    with lagging_mark(log, tmp_path):
+        log.write([ending_with(entries[2])], 1, bytes(2 * LARGE_BYTES))
+    assert open_log().last_index == 2
+
+
+def test_a_last_entry_that_is_not_the_one_in_the_hard_state_is_torn(open_log, tmp_path):
+    log, [entry], [other] = open_log(), history(1), history(1, epoch=2)
+    with lagging_mark(log, tmp_path):
+        log.write([persist(entry, hard=ending_with(other).hard)])
+    assert open_log().hard == HardState()
+
+
+def test_old_damage_does_not_excuse_a_transaction_that_lacks_more(open_log, tmp_path):
+    log, entries = open_log(), history(6)
+    log.write([ending_with(*entries)])
+    flip_bit(tmp_path / "log", b"entries", (5).to_bytes(8, "big"), 20)
+    others = history(2, after=position_after(entries[1]), epoch=2)
+    with lagging_mark(log, tmp_path):
+        log.write([persist(truncate_after=2), ending_with(*others, promised=2)])
+    flip_bit(tmp_path / "log", b"entries", (3).to_bytes(8, "big"), 20)
+    assert open_log().hard.promised == 1
+
+
+def test_a_damaged_mark_costs_nothing(open_log, tmp_path):
+    log = open_log()
+    log.write([ending_with(*history(2))])
+    (tmp_path / "log" / FLUSHED).write_bytes(b"rotten bytes")
+    assert open_log().last_index == 2
+
+
+def test_the_log_of_an_interrupted_first_start_is_created_anew(open_log, tmp_path):
+    open_log().close()
+    (tmp_path / "log" / "data.mdb").write_bytes(b"torn" * PAGE)
+    with closing(FlushMark(tmp_path / "log")) as mark:
+        mark.write(0)
+    assert open_log().last_index == 0

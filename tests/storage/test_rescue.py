@@ -2,6 +2,7 @@
 
 import os
 
+import attrs
 import pytest
 
 from coord.cli.rescue import objection
@@ -15,6 +16,7 @@ from coord.storage.founding import Rescue, rescue_last_disk
 from coord.storage.storage import Storage
 from coord.tasks.lost_disks import LostDisks
 from tests.replica.ensemble import ServedEnsemble
+from tests.storage import samples
 from tests.storage.samples import spoil
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
 
@@ -160,3 +162,18 @@ def test_a_replica_remembers_who_came_with_another_disk_until_the_old_one_is_bac
     link.disk_id = admitted
     LostDisks(replica, folder, is_alone=True).look()
     assert lost_disks(folder) == frozenset()
+
+
+def test_a_disk_that_was_lost_before_its_voter_was_readmitted_does_not_count(survivor):
+    earlier = frozenset((replica, disk + 1000) for replica, disk in disks(survivor, 2, 3))
+    remember_lost_disks(survivor, earlier)
+    assert rescue_last_disk(survivor) is None
+
+
+def test_the_epoch_of_a_rescue_is_above_the_last_promise(survivor, start):
+    storage = start()
+    promised = storage.log.hard.promised + (9 << 16)
+    storage.log.write([samples.persist(hard=attrs.evolve(storage.log.hard, promised=promised))])
+    storage.close()
+    rescue(survivor)
+    assert start().log.hard.current_epoch > promised

@@ -1,17 +1,18 @@
 """A large tree is served while it is looked at: nothing is answered from a page not looked at."""
 
 import random
+from contextlib import closing
 
 import pytest
 
 from coord.consensus.log import LogPosition
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
-from coord.storage.pages import Scrub
+from coord.storage.pages import Scrub, ScrubCursor
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import DATABASES
-from tests.storage.samples import everything, fill, flush_all
+from tests.storage.samples import everything, fill, flip_bit, flush_all
 
 LATER = float("inf")
 
@@ -130,3 +131,14 @@ def test_pages_are_looked_at_once_and_those_asked_for_first(path):
     scrub.run(LATER)
     assert scrub.is_done
     assert scrub.look(b"nodes", b"") is None, "nothing has to be looked at any more"
+
+
+@pytest.mark.parametrize("lmdb_shows_it", [True, False])
+def test_a_range_checks_the_next_leaf_at_its_first_key_or_at_the_end(path, lmdb_shows_it):
+    with closing(Scrub(path / "data.mdb", DamagedTree, DATABASES)) as scrub:
+        first_of_next = scrub.look(b"rows", b"")
+    flip_bit(path, b"rows", first_of_next, 0)
+    with closing(Scrub(path / "data.mdb", DamagedTree, DATABASES)) as scrub:
+        cursor = ScrubCursor(scrub, b"rows", b"")
+        with pytest.raises(DamagedTree):
+            cursor.reach(first_of_next) if lmdb_shows_it else cursor.end()

@@ -63,6 +63,7 @@ def test_what_comes_does_not_pile_up_before_the_disk(chunks, target, monkeypatch
         unsynced[-1] += len(chunk)
         target.feed(chunk)
     assert len(unsynced) > 3
+    assert min(unsynced[:-1]) > 5000, "nor does it flush more often"
     assert max(unsynced) < 5000 + max(map(len, chunks))
 
 

@@ -254,3 +254,11 @@ def test_a_bulk_load_leaves_the_next_listing_a_bounded_amount_to_sort():
     assert len(memtable._unnamed) <= UNNAMED_MAX
     names = memtable.names_changed(b"/wide")
     assert (len(names), sum(names.values())) == (count, count - 1)
+
+
+@pytest.mark.parametrize(("count", "length"), [(10_000, 5), (50, 100_000)])
+def test_the_cache_of_hashed_parents_is_bounded_in_count_and_bytes(count, length):
+    keys = PathKeys(b"secret")
+    for number in range(count):
+        keys.key_of(b"/%0*d/child" % (length, number))
+    assert 1 < len(keys._prefixes) <= min(4096, (1 << 20) // length)

@@ -11,6 +11,7 @@ import pytest
 from coord.consensus.log import EntryKind, HardState, make_entry, position_after
 from coord.storage import log_format, write_ahead
 from coord.storage.errors import StorageError
+from coord.storage.log import TRIM_MAX
 from coord.storage.log_file import FLUSHED
 from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX, PAGE_BYTES, Cycle
 from tests.storage.samples import history, persist
@@ -156,3 +157,33 @@ def test_the_number_of_a_large_record_is_not_taken_back(log, open_log, tmp_path)
     log.close()
     (tmp_path / "log" / FLUSHED).write_bytes(flushed)
     assert open_log().last_index == 5
+
+
+def test_a_transaction_trims_as_many_more_entries_as_the_frames_bring(log):
+    entries = history(801 + write_ahead.ENTRIES_MAX)
+    write(log, *entries[:-301])
+    write(log, *entries[-301:-1])
+    write(log, entries[-1], trim_to=1400)
+    assert log.base.index == TRIM_MAX + 300
+
+
+def test_the_limit_of_entries_holds_for_all_frames_together(log, tmp_path, monkeypatch):
+    monkeypatch.setattr(write_ahead, "ENTRIES_MAX", 4)
+    changed = []
+    for entries in (ENTRIES[:2], ENTRIES[2:4], ENTRIES[4:5]):
+        before = (tmp_path / "log" / AHEAD).read_bytes()
+        write(log, *entries)
+        changed.append((tmp_path / "log" / AHEAD).read_bytes() != before)
+    assert changed == [True, True, False]
+
+
+def test_a_frame_that_was_staged_and_not_flushed_is_erased_by_a_close(log, open_log):
+    write(log, ENTRIES[0])
+    assert log.stage([persist(ENTRIES[1])])
+    assert open_log().last_index == 1
+
+
+def test_a_file_whose_allocation_was_interrupted_is_allocated_again(log, open_log, tmp_path):
+    os.truncate(tmp_path / "log" / AHEAD, PAGE_BYTES)
+    open_log().write_ahead()
+    assert (tmp_path / "log" / AHEAD).stat().st_size == write_ahead.FILE_BYTES
