@@ -147,7 +147,7 @@ class Admission:
         if self._lease.holds(now_ms):  # rule 1
             is_ahead = request.last_zxid_seen > state.zxid  # rule 4
             if is_ahead or not self.local.is_for(request, state):
-                self._propose_attach(connection, request, now_ms)
+                self._propose_attach(connection, request, state, now_ms)
                 return False
             # An ATTACH would wait behind the backlog, too: clients that leave, leave their writes.
             if self._origin.pending_bytes <= BACKLOG_BYTES and (
@@ -158,8 +158,15 @@ class Admission:
         self.waiting.append((connection, request))
         return False
 
-    def _propose_attach(self, connection: Connection, request: ConnectRequest, now_ms: int) -> None:
-        body = AttachRequest(request.session_id, request.password or b"", connection.timeout_ms)
+    def _propose_attach(
+        self, connection: Connection, request: ConnectRequest, state: StateMachine, now_ms: int
+    ) -> None:
+        # A wrong password goes into the log as none: a backup lacks the key to tell it from a
+        # right one.
+        shown, key = request.password or b"", state.settings.password_key
+        if shown and key and not hmac.compare_digest(password_of(key, request.session_id), shown):
+            shown = b""
+        body = AttachRequest(request.session_id, shown, connection.timeout_ms)
         attach = InFlightRequest(connection, 0, ATTACH, now_ms, 0)
         connection.add(attach)
         head = operation_head(request.session_id, 0, ())

@@ -268,3 +268,11 @@ def test_who_has_given_up_a_replica_is_not_cut_elsewhere_when_that_is_back(ensem
     ensemble.run(1000)
     assert not ensemble[home].clients.origin.pending
     assert not back.is_cut
+
+
+def test_a_wrong_password_is_logged_as_none_since_a_backup_cannot_check_it():
+    served = Served()
+    session = served.attached().session
+    for password, is_logged in ((b"x" * 16, False), (session.password, True)):
+        served.client().connect(session.session_id, password)
+        assert (password in served.clients.origin.take_bundle()) == is_logged
