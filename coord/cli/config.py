@@ -41,7 +41,7 @@ NAMED_MAX: Final = 10
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
     (PublishError, UsageError, ValueError): (WRONG, lambda e: visible(with_reasons(str(e), e))),
-    OSError: (WRONG, lambda error: visible(f"{error.filename}: {error.strerror}")),
+    OSError: (WRONG, lambda e: visible(f"{e.filename}: {e.strerror}" if e.filename else str(e))),
 }
 
 

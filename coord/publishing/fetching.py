@@ -37,8 +37,9 @@ class FileEdit:
     def overwritten(self) -> Path | None:
         """The file whose contents it destroys, if any."""
         before, after = self.before, self.after
-        is_kept = before is None or not before.data or (after and after.data == before.data)
-        return None if is_kept or before is None else before.file
+        if before is None or not before.data or (after and after.data == before.data):
+            return None
+        return before.file
 
 
 @frozen

@@ -3,21 +3,26 @@
 import gzip
 import json
 
+import attrs
 import pytest
 
 from coord import jute
+from coord.consensus.configuration import Configuration
 from coord.history.audit_log import with_audit
 from coord.history.changes import Author, Gap
 from coord.history.reading import NoSuchVersion, read_history
 from coord.history.scope import ReplayScope
 from coord.operations import batch
 from coord.operations.context import SILENCE
+from coord.operations.sessions import Internal, SweepRequest
+from coord.operations.slices import BUDGET
 from coord.storage.archive import ArchiveError
 from coord.storage.replay import WantedState
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetDataRequest
 from tests.history.folders import FollowedNight
-from tests.operations.server import TIME_MS
+from tests.operations.server import TIME_MS, configuration
+from tests.storage import survivors
 
 FIRST = "found in a backup 0 0"
 
@@ -61,6 +66,11 @@ CASES = {
         "/app/n-0000000002",
         ["created 0 b"],
     ),
+    "a sequential create in a multi finds its name taken": (
+        "create /q; create /q/n0000000001; multi create:2 /q/n + set /app a",
+        "/app",
+        [FIRST],
+    ),
     "sessions end": (
         "2: create:1 /e a; 2: close; 3: create:1 /e b; 3: expire 1",
         "/e",
@@ -90,6 +100,54 @@ CASES = {
 def test_it_tells_what_happened(night, script, path, told):
     night.run(script)
     assert night.told(path) == told
+
+
+@pytest.mark.parametrize(
+    ("before", "script", "path", "told"),
+    [
+        (f"{QUOTA}; create /app/x", "create /app/c a", "/app/c", []),
+        (QUOTA, "create /app/x; create /app/c a", "/app/c", []),
+        (
+            "create /q; create /q/a; create /q/a/b",
+            "delete /q/a/b; multi delete /q/a + delete /q + set /app a",
+            "/app",
+            [FIRST, "set 1 a"],
+        ),
+    ],
+)
+def test_what_the_backup_has_counts(night, before, script, path, told):
+    night.run(before)
+    night.back_up()
+    night.archive.keep(1)
+    night.run(script)
+    assert night.told(path) == told
+
+
+def test_a_large_session_ends_in_slices(night):
+    server, names = night.replica.server, range(BUDGET.session + BUDGET.entry + 1)
+    night.run("2: multi " + " + ".join(f"create:1 /app/{name}" for name in names) + "; 2: close")
+    for _ in range(2):
+        left = server.machine.store.children(b"/app")
+        server.internal(Internal.SWEEP, SweepRequest(2))
+    night.add_log()
+    *_, last = night.changes(f"/app/{left[0].decode()}")
+    assert (last.action, last.zxid) == ("deleted: its session had ended", server.machine.zxid)
+
+
+def test_another_ensemble_begins_behind_a_gap(night, tmp_path):
+    night.run("set /app a; set /app b")
+    night.archive.close()
+    night.replica.storage.close()
+    (tmp_path / "replica").rename(tmp_path / "old")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(survivors, "configuration", of_another_ensemble)
+        night.__init__(tmp_path, "wait 9; create /app new")
+    assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "found in a backup 0 new"]
+    assert "another ensemble" in read_history(night.folder, "/app").events[-2].reason
+
+
+def of_another_ensemble(settings, voters):
+    return attrs.evolve(Configuration.decode(configuration(settings, voters)), ensemble=8).encode()
 
 
 def test_a_write_that_was_sent_twice_or_too_early_counts_once(night):
@@ -213,3 +271,10 @@ def test_writes_beside_and_below_a_znode_are_skipped():
     assert all(map(scope.skips, (b"/load/1", b"/app/jobs", b"/app/config/x", b"/app/config2")))
     scope.cover([(OpCode.SET_DATA, [b"/app/config", b"", -1])])
     assert (scope.is_stale, scope.is_whole) == (False, False)
+
+
+def test_a_subtree_is_stale_after_a_skipped_write_at_any_depth():
+    scope = ReplayScope(b"/app", is_recursive=False)
+    scope.skips(b"/app/a/b")
+    scope.cover([(OpCode.DELETE, [b"/app", -1])])
+    assert scope.is_stale

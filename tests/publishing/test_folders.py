@@ -126,7 +126,8 @@ async def test_nothing_is_deleted_unless_asked_and_never_what_is_ephemeral(zk, t
     write(tmp_path, {"mine/x": b"3"})
     await fetch(zk, tmp_path)
     assert files_in(tmp_path) == {"mine/x": b"3", "live": b""}
-    await fetch(zk, tmp_path, deletes=True)
+    plan = await fetch(zk, tmp_path, deletes=True)
+    assert [edit.overwritten for edit in plan.edits] == [tmp_path / "mine/x", None]
     assert os.listdir(tmp_path) == ["live"]
     (tmp_path / "live").unlink()
     write(tmp_path, {"live/worker": b""})
@@ -139,6 +140,15 @@ async def test_the_root_is_without_zookeeper(zk, tmp_path):
     await fetch(zk, tmp_path, "/")
     assert files_in(tmp_path) == {"a": b""}
     assert (await apply(zk, tmp_path, "/", deletes=True)).edits == []
+    assert "/zookeeper" in (await read_subtree(zk, "/", has_chroot=True)).znodes
+
+
+async def test_an_acl_with_hidden_hashes_is_not_inherited(zk, tmp_path):
+    everybody = Acl(Permission.READ | Permission.CREATE, Id("world", "anyone"))
+    await zk.create("/app", acl=[everybody, Acl(Permission.ALL, Id("digest", "ann:hash"))])
+    write(tmp_path, {"a": b""})
+    with pytest.raises(PublishError, match="--acl"):
+        await planned(zk, tmp_path)
 
 
 async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
@@ -168,17 +178,26 @@ async def test_a_change_meanwhile_stops_all(zk, tmp_path, meanwhile):
     assert (await planned(zk, tmp_path)).fingerprint != plan.fingerprint
 
 
-async def test_a_change_after_the_last_check_is_noticed(fake, zk):
+async def test_a_znode_made_anew_after_the_last_check_is_reported(fake, zk):
     await zk.create("/a", b"old")
     edit = ZnodeEdit("/a", await zk.get("/a"), b"new")
+    fake.before(OpCode.MULTI, lambda: (fake.tree.delete("/a"), fake.tree.put("/a", b"theirs")))
+    with pytest.raises(PublishError, match="created again"):
+        await commit(zk, [edit])
+
+
+@pytest.mark.parametrize("after", [b"new", None])
+async def test_a_change_after_the_last_check_is_noticed(fake, zk, after):
+    await zk.create("/a", b"old")
+    edit = ZnodeEdit("/a", await zk.get("/a"), after)
     fake.before(OpCode.MULTI, lambda: fake.tree.put("/a", b"theirs"))
     with pytest.raises(ChangedMeanwhile):
         await commit(zk, [edit])
 
 
 async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
-    write(tmp_path, {name: bytes(400_000) for name in "abc"})
-    assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 1]
+    write(tmp_path, {name: bytes(400_000) for name in "abcde"})
+    assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 2, 1]
     assert [*map(len, transactions_of([ZnodeEdit("/a", None, b"")] * 2001))] == [1000, 1000, 1]
 
 
