@@ -2,7 +2,7 @@
 
 import sys
 from contextlib import AbstractContextManager, nullcontext
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import BinaryIO
 
@@ -24,14 +24,14 @@ def _moment(_context: click.Context, _option: click.Parameter, text: str | None)
     if text is None:
         return None
     try:
-        time = datetime.fromisoformat(text)
+        time = datetime.fromisoformat(text.replace(" UTC", "Z"))  # as `shown_time` prints it
     except ValueError:
         raise click.BadParameter(f"{text} is no time: write 2026-12-20T10:30") from None
     if time.tzinfo is None:
         time = time.replace(tzinfo=UTC)
     if time > datetime.now(UTC):
         raise click.BadParameter(f"{text} is still to come: it is read as UTC; write 10:30+02:00")
-    return int(time.timestamp() * 1000)
+    return (time - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
 
 
 def _zxid(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
