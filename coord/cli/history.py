@@ -113,7 +113,10 @@ def list_(
     folder cannot be used.
     """
     with explained(ENDS):
-        found = with_audit(_read(is_recursive=recursive, **source), audit)
+        plain = _read(is_recursive=recursive, **source)
+        found = with_audit(plain, audit)
+        if audit and found == plain:
+            warn("no audit line is about these changes: name the log of each replica with --audit")
         data = None if version is None else found.version(**version).data
     if data is not None:
         is_text = as_json or sys.stdout.isatty()

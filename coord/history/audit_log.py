@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -34,7 +35,8 @@ def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
 def _authors_in(log: Path) -> Iterator[tuple[int, Author]]:
     """Go through the audit lines of a log, which may be compressed or have syslog's prefixes."""
     opened = gzip.open if log.suffix == ".gz" else open
-    with opened(log, "rt", encoding="utf-8", errors="replace") as lines, suppress(EOFError):
+    cut_off = suppress(EOFError, zlib.error)
+    with opened(log, "rt", encoding="utf-8", errors="replace") as lines, cut_off:
         for line in lines:
             if '"audit"' not in line:
                 continue

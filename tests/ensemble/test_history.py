@@ -113,6 +113,8 @@ def test_a_bad_night_is_told_and_reverted(ensemble, client, follow, tmp_path):
     assert re.fullmatch(r"127\.0\.0\.1:\d+", last["address"])
     assert digest_id(b"ann:secret").partition(":")[2] not in lines
 
+    assert "no audit line" in coord_here("history", *source, "--audit=/dev/null").stderr
+
     good = json.dumps(NIGHT[2][1])
     assert coord_here("history", *source, "--version=3").stdout == good
     done = coord_here("history", "revert", *source, "--to=3", "--yes")
