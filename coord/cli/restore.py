@@ -2,14 +2,13 @@
 
 import sys
 from contextlib import AbstractContextManager, nullcontext
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import BinaryIO
 
 import click
 
 from coord.cli.backup_file import STANDARD, described
-from coord.cli.console import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
+from coord.cli.console import REFUSED, WRONG, Ends, give_up, in_epoch_ms, progress, shown_time, warn
 from coord.cli.data_errors import data_errors
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.config import Config, ConfigError, load
@@ -17,21 +16,6 @@ from coord.storage.backups import BackupSummary
 from coord.storage.founding import NewEnsemble
 from coord.storage.founding import restore as restore_into
 from coord.storage.replay import LossError, Replay, WantedState, restore_moment
-
-
-def _moment(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
-    """Read a time of day, in UTC unless it says otherwise; return milliseconds since 1970."""
-    if text is None:
-        return None
-    try:
-        time = datetime.fromisoformat(text.replace(" UTC", "Z"))  # as `shown_time` prints it
-    except ValueError:
-        raise click.BadParameter(f"{text} is no time: write 2026-12-20T10:30") from None
-    if time.tzinfo is None:
-        time = time.replace(tzinfo=UTC)
-    if time > datetime.now(UTC):
-        raise click.BadParameter(f"{text} is still to come: it is read as UTC; write 10:30+02:00")
-    return (time - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
 
 
 def _zxid(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
@@ -100,7 +84,7 @@ def refuse_beside(config: Config) -> None:
 @click.command()
 @click.argument("file")
 @click.argument("config", type=click.Path(path_type=Path))
-@click.option("--at", callback=_moment, help="That of a time: 2026-12-20T10:30, in UTC.")
+@click.option("--at", callback=in_epoch_ms, help="That of a time: 2026-12-20T10:30, in UTC.")
 @click.option("--zxid", callback=_zxid, help="That after the operation with this number.")
 def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     """Found a new ensemble with the backup in FILE; - for a pipe.
