@@ -38,7 +38,7 @@ BUILDING = {"bdist_wheel", "editable_wheel"}
 # What compiling needs: mypyc, and the packages whose types the compiled modules use.
 COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5", "trio>=0.27"]
 ALIAS = Path(".build/_coord_alias.py")
-STUBS = ".build/stub.py"  # writes client/*.pyi, which setuptools takes along
+STUBS = ".build/stub.py"  # writes client/*.pyi, which setuptools takes along, and a link
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
 COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/server.py
 REASON = Path("coord/not_compiled.txt")  # read by both, too
@@ -126,10 +126,7 @@ class WithBackend(sdist):
 
 
 def packages() -> list[str]:
-    """Return all packages, the folder client/ as `coord.client`.
-
-    The link coord/client is not needed for that: git writes none on some machines.
-    """
+    """Return all packages, the folder client/ as `coord.client`."""
     client = find_packages(include=["client", "client.*"])
     server = find_packages(include=["coord", "coord.*"], exclude=["coord.client", "coord.client.*"])
     return [*server, *(f"coord.{name}" for name in client)]

@@ -6,14 +6,17 @@
 for threads has the same classes, less what waits: `async def` becomes `def`, and so on. The stub
 for asyncio names Trio's classes themselves: programs annotate their client with `client.Client`.
 
-This reads the sources and imports none of them, so a build needs no package for it.
+This reads the sources and imports none of them, so a build needs no package for it. It also links
+client/ into coord/, because mypy and the import rules find a package only by its folder.
 """
 
 import ast
 import os
 import re
+import sys
 import textwrap
 from collections.abc import Iterator
+from contextlib import suppress
 from copy import deepcopy
 from functools import cache
 from itertools import zip_longest
@@ -324,5 +327,17 @@ def write() -> None:
         new.replace(path)
 
 
+def link() -> None:
+    """Make coord/client lead to client/. Only those tools miss it where there can be no link."""
+    with suppress(OSError):
+        if sys.platform == "win32":  # a symbolic link needs a privilege there
+            import _winapi
+
+            _winapi.CreateJunction(str(ROOT / "client"), str(ROOT / "coord" / "client"))
+        else:
+            (ROOT / "coord" / "client").symlink_to("../client")
+
+
 if __name__ == "__main__":
     write()
+    link()

@@ -1,3 +1,9 @@
 """The server of coord, in layers, from the ground up: see the map in docs/architecture.md."""
 
+import os
+
 __version__ = "0.1.0"
+
+# A checkout has client/ beside coord/. Until a build has linked that folder, imports look there.
+if not os.path.isdir(os.path.join(__path__[0], "client")):
+    __path__.append(os.path.dirname(__path__[0]))

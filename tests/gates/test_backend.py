@@ -120,7 +120,6 @@ def outside_the_package(wheel):
 
 
 def test_a_wheel_holds_the_client_within_coord_whatever_an_earlier_build_has_left(project):
-    (project / "coord" / "client").write_text("../client")  # a link, as git writes it on Windows
     (project / "build" / "lib" / "client").mkdir(parents=True)
     (project / "build" / "lib" / "client" / "__init__.py").touch()
     wheel = build(project, "build_wheel", COORD_PURE="1")

@@ -153,6 +153,15 @@ def checkout(tmp_path):
     return tmp_path
 
 
+def test_a_checkout_finds_its_own_client_before_and_after_a_build_has_linked_it(checkout):
+    link, program = checkout / "coord/client", "import coord.client as it; print(it.__file__)"
+    link.unlink(missing_ok=True)
+    before = run(sys.executable, "-c", program, folder=checkout).stdout
+    run(sys.executable, ".build/stub.py", folder=checkout)
+    after = run(sys.executable, "-c", program, folder=checkout).stdout
+    assert (before, after) == (f"{checkout}/client/__init__.py\n", f"{link}/__init__.py\n")
+
+
 def said_by_import(checkout, flavour):
     done = run(sys.executable, "-c", f"import coord.client.{flavour}", folder=checkout)
     assert done.returncode == 0, done.stderr
