@@ -226,6 +226,10 @@ class LibraryWorld(World):
             self.renewed_at = self.clock.current_time()
 
 
+def _first_in(error: BaseException) -> BaseException:
+    return _first_in(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+
+
 class LibraryRun(Run):
     world_class = LibraryWorld
     draw_plan = staticmethod(draw_library_plan)
@@ -241,7 +245,7 @@ class LibraryRun(Run):
             try:
                 trio.run(self._main, patch, clock=world.clock)
             except BaseExceptionGroup as group:
-                world.clock.failure = world.clock.failure or group
+                world.clock.failure = world.clock.failure or _first_in(group)
             finally:
                 world.answered = self.program.steps
             if world.clock.failure is not None:
