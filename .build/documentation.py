@@ -33,7 +33,7 @@ MACHINERY = {
     "Stat": "of read",
     "Timing": "plus",
     "Znode": "read",
-    "Ensemble": "keep_running link_closed meet running",
+    "Ensemble": "keep_running meet running",
 }
 """What is public among the modules of the library, and not for its users."""
 

@@ -38,7 +38,7 @@ def cloud(seed: int = 1) -> Conditions:
 def one_znode(quorums: str) -> tuple[float, float, float]:
     """Return writes a second, median and 99th percentile, with a client at each of 7 replicas."""
     ensemble = VirtualEnsemble(7, quorums, cloud())
-    clients = [VirtualClient(ensemble, replica) for replica in ensemble.replicas]
+    clients = [VirtualClient(ensemble, replica) for replica in ensemble.running]
     for client in clients:
         client.begin(overwrite, 2 * WRITES)
     begun_ms = ensemble.now_ms
@@ -121,11 +121,11 @@ def stored(quorums: str) -> tuple[float, float]:
     )
     ensemble = VirtualEnsemble(6, quorums, around)
     client = VirtualClient(ensemble, ensemble.followers[0])
-    replicas = ensemble.replicas.values()
+    replicas = ensemble.running.values()
     flushes = sum(replica.flushes for replica in replicas)
     writes = len(client.run(overwrite, WRITES * DEPTH, depth=DEPTH))
-    ensemble.run_until(lambda: len({replica.log.last_index for replica in replicas}) == 1)
-    entries = [replica.log.last_index for replica in replicas]
+    ensemble.run_until(lambda: len({replica.disk.last_index for replica in replicas}) == 1)
+    entries = [replica.disk.last_index for replica in replicas]
     flushes = sum(replica.flushes for replica in replicas) - flushes
     return fmean(entries) / max(entries), writes * len(entries) / flushes
 

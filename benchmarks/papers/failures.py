@@ -43,8 +43,8 @@ def kill(ensemble: VirtualEnsemble, count: int, election: int) -> FailOver | Non
     """Kill the leader and others, and wait for a new leader; None: there is never one."""
     begun_ms = ensemble.now_ms
     for each in [ensemble.first_leader, *ensemble.followers][:count]:
-        ensemble.replicas[each].kill()
-    nodes = [replica.node for replica in ensemble.replicas.values() if replica.is_up]
+        ensemble.stop(each)
+    nodes = [replica.node for replica in ensemble.running.values()]
     blind_ms = begun_ms
     stood: set[Disk] = set()
 

@@ -37,7 +37,7 @@ def messages(voters: int, quorums: str, dead: int = 0) -> int:
     ensemble = ensemble_of(voters, quorums)
     client = VirtualClient(ensemble, ensemble.followers[0])
     for each in ensemble.followers[1 : 1 + dead]:
-        ensemble.replicas[each].kill()
+        ensemble.stop(each)
     client.run(overwrite, 3, pause_ms=5000)
     return round(client.run(overwrite, 1)[0] / LINK_MS)
 
@@ -65,7 +65,7 @@ def meet(
 ) -> list[tuple[int, int]]:
     """Let a client write again and again, and in so many of the cases another one with it."""
     ensemble = ensemble_of(voters, quorums, CHANCE_MS)
-    nodes = [replica.node for replica in ensemble.replicas.values()]
+    nodes = [replica.node for replica in ensemble.running.values()]
     both = [VirtualClient(ensemble, follower) for follower in ensemble.followers[:2]]
     found = []
     for race in range(races):

@@ -1,60 +1,62 @@
-"""The loop of an ensemble: what happens when, in one order, in one Trio task.
+"""The virtual world of `coord.virtual` on Trio's clock.
 
-All replicas run in it. Whatever happens is handled before time goes on; so while nothing takes
-time, a request is answered, on all replicas, at the moment at which it is sent.
+One Trio task runs all replicas. It handles everything that is due before time goes on. So without
+latency a request is answered, and applied on all replicas, at the moment when it is sent.
 """
 
-import heapq
-import math
+import logging
+import random
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
 import trio
 
+from coord.client.logs import LibraryLog
+from coord.virtual.ensemble import MemoryEnsemble, MemoryProcess
+from coord.virtual.network import Party, VirtualNetwork
+from coord.virtual.timeline import Timeline
 
-class Runner(Protocol):
-    """Something that runs in rounds, as a replica does."""
-
-    id: int
-    """Of those that are due together, lower ones run first."""
-
-    def round(self) -> None:
-        """Handle what has come, and all that follows."""
+LOG = LibraryLog("testing")
 
 
-class Loop:
-    """See the module."""
+class Loop(Timeline):
+    """A timeline, in seconds, whose time is Trio's."""
 
     def __init__(self) -> None:
-        self._events: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
-        self._events_made = 0
-        self._due: dict[int, Runner] = {}
+        super().__init__(units_per_second=1)
+        self._due: dict[int, MemoryProcess] = {}
         self._input = trio.Event()
         self._waiting = trio.lowlevel.ParkingLot()
 
     @property
-    def now_ms(self) -> int:
-        """The time in ms, as Trio's clock tells it."""
-        return round(trio.current_time() * 1000)
+    def now(self) -> float:
+        """Trio's time, which only Trio advances."""
+        return trio.current_time()
 
-    def after(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Let something happen after a while; what is due at one time happens in this order."""
-        self._events_made += 1
-        due = trio.current_time() + seconds
-        heapq.heappush(self._events, (due, self._events_made, action, arguments))
+    @now.setter
+    def now(self, _time: float) -> None:
+        pass
+
+    @property
+    def now_ms(self) -> int:
+        """The time, rounded: a float of seconds may be just below a whole millisecond."""
+        return round(self.now * 1000)
+
+    def at(self, time: float, action: Callable[..., None], *arguments: Any) -> None:
+        """Schedule a call, and wake the task."""
+        super().at(time, action, *arguments)
         self._input.set()
 
-    def make_due(self, runner: Runner) -> None:
-        """Let it have a round soon."""
-        self._due[runner.id] = runner
+    def schedule_round(self, process: MemoryProcess) -> None:
+        """Run a round when no event is due; of several replicas, the lowest id runs first."""
+        self._due[process.id] = process
         self._input.set()
 
     def pump(self) -> None:
-        """Handle everything that is due now, and what follows from it at once."""
+        """Run all events and rounds that are due now, and those that follow from them."""
         while True:
-            if self._events and self._events[0][0] <= trio.current_time():
-                _due, _number, action, arguments = heapq.heappop(self._events)
-                action(*arguments)
+            if self.next_time <= self.now:
+                self.run_next()
             elif self._due:
                 due, self._due = self._due, {}
                 for number in sorted(due):
@@ -63,16 +65,45 @@ class Loop:
                 break
         self._waiting.unpark_all()
 
-    async def run(self) -> None:
-        """Keep pumping until cancelled."""
+    async def keep_pumping(self) -> None:
+        """Pump until cancelled."""
         while True:
             self.pump()
             self._input = trio.Event()
-            with trio.move_on_at(self._events[0][0] if self._events else math.inf):
+            with trio.move_on_at(self.next_time):
                 await self._input.wait()
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Return once something holds."""
+        """Wait until a condition holds."""
         await trio.lowlevel.checkpoint()
         while not condition():
             await self._waiting.park()
+
+
+class LoopNetwork(VirtualNetwork):
+    """A network with random delays, which logs its traffic."""
+
+    def __init__(self, loop: Loop, chance: random.Random, latency: float) -> None:
+        super().__init__(loop)
+        self.loop = loop
+        self._chance = chance
+        self._latency = latency
+
+    def delay(self, sender: Party, receiver: Party, data: bytes | None) -> float:  # noqa: ARG002
+        """Draw between 0 and twice the latency."""
+        return self._chance.uniform(0, 2 * self._latency) if self._latency else 0.0
+
+    def trace(self, *words: object) -> None:
+        """Log an event at the level DEBUG."""
+        if LOG.isEnabledFor(logging.DEBUG):
+            LOG.debug("%.6f %s", trio.current_time(), " ".join(map(str, words)))
+
+
+class LoopEnsemble(MemoryEnsemble):
+    """Replicas whose rounds a `Loop` runs."""
+
+    network: LoopNetwork
+
+    def schedule_round(self, process: MemoryProcess) -> None:
+        """Leave the order to the loop."""
+        self.network.loop.schedule_round(process)

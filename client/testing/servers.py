@@ -19,20 +19,23 @@ from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
 from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
-from coord.client.testing.disk import Disk
-from coord.client.testing.doors import Dialer
-from coord.client.testing.links import Cabling
-from coord.client.testing.loop import Loop
+from coord.client.testing.connections import Dialer, KitConnection
+from coord.client.testing.loop import Loop, LoopEnsemble, LoopNetwork
 from coord.client.testing.mishaps import Kind, Mishap, Mishaps
-from coord.client.testing.network import Network, Party
-from coord.client.testing.process import Founding, Process
 from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.consensus.settings import NodeSettings
+from coord.operations.sessions import ExpireRequest, Internal
 from coord.quorums import parse
 from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.virtual.ensemble import MemoryProcess
+from coord.virtual.network import Party
 from coord.wire.numbers import OpCode
 
 REPLICAS_MAX = 255
+HEARTBEAT_MS = 400
+"""Rarer than in a real ensemble: each heartbeat costs processor time while a test waits."""
+ELECTION_MS = 1200
 
 
 class Ensemble:
@@ -58,13 +61,19 @@ class Ensemble:
         )
         self.requests: Counter[int] = Counter()
         """How often clients have asked for what, by OpCode; CREATE_SESSION counts greetings."""
-        self.founding = Founding(members, quorums, jute.encode(settings), chance.randint)
         self._loop = Loop()
-        self.network = Network(self._loop, chance, latency)
-        self._disks = {number: Disk(chance.randrange(1, 1 << 62)) for number in ids}
-        self._processes: dict[int, Process] = {}
-        """Those that run."""
-        self._cabling = Cabling(self.network, self._processes)
+        self.network = LoopNetwork(self._loop, chance, latency)
+        node = NodeSettings(
+            id=1,
+            disk_id=1,
+            members=members,
+            quorums=quorums,
+            heartbeat_ms=HEARTBEAT_MS,
+            election_ms=ELECTION_MS,
+            genesis=jute.encode(settings),
+        )
+        disk_ids = [chance.randrange(1, 1 << 62) for _ in ids]
+        self._world = LoopEnsemble(self.network, node, disk_ids, chance.randint)
         self._mishaps = Mishaps()
         self._dialers: dict[Client, Dialer] = {}
         self._dialers_made = 0
@@ -74,7 +83,7 @@ class Ensemble:
     @property
     def hosts(self) -> str:
         """All replicas, as a connection string; for `connect` with `open_stream` of this object."""
-        return ",".join(f"replica:{number}" for number in self._disks)
+        return ",".join(f"replica:{number}" for number in self._world.disks)
 
     @scope
     async def connect(
@@ -127,13 +136,13 @@ class Ensemble:
         self._dialers_made += 1
         return Dialer(self, self._dialers_made)
 
-    async def running(self, dialer: Dialer, replica: int) -> Process | None:
+    async def running(self, dialer: Dialer, replica: int) -> MemoryProcess | None:
         """Wait until a client reaches a replica; return its process, None when it does not run.
 
         For the client's own use.
         """
         await self._loop.until(lambda: self.network.reaches(dialer, replica))
-        return self._processes.get(replica)
+        return self._world.running.get(replica)
 
     def meet(self, dialer: Dialer, opcode: int) -> Mishap | None:
         """Return what happens to a request that has arrived. For the client's own use."""
@@ -145,17 +154,12 @@ class Ensemble:
     @property
     def replicas(self) -> tuple[int, ...]:
         """The ids of all replicas."""
-        return tuple(self._disks)
+        return tuple(self._world.disks)
 
     @property
     def leader(self) -> int | None:
         """The replica that leads; None while there is none, or none that runs."""
-        leading = [
-            (process.replica.node.epoch, number)
-            for number, process in self._processes.items()
-            if process.leads and not process.is_paused
-        ]
-        return max(leading)[1] if leading else None
+        return self._world.leader
 
     async def elected(self) -> int:
         """Wait until there is a leader that can commit; return its id."""
@@ -165,10 +169,10 @@ class Ensemble:
         return commanding.id
 
     @property
-    def _commanding(self) -> Process | None:
+    def _commanding(self) -> MemoryProcess | None:
         """The leader, while a quorum has lately answered it."""
         leader = self.leader
-        process = None if leader is None else self._processes[leader]
+        process = None if leader is None else self._world.running[leader]
         return process if process is not None and process.serves else None
 
     def pause(self, replica: int) -> None:
@@ -177,7 +181,7 @@ class Ensemble:
         servers.pause(1)
         servers.resume(1)
         """
-        self._running(replica).pause()
+        self._running(replica).is_paused = True
         self.network.trace("pause", replica)
 
     def resume(self, replica: int) -> None:
@@ -187,9 +191,8 @@ class Ensemble:
 
     def stop(self, replica: int) -> None:
         """End a replica as SIGKILL does: its connections break, and nobody can dial it."""
-        self._running(replica).end()
-        del self._processes[replica]
-        self._cabling.process_ended(replica)
+        self._break_connections(self._running(replica))
+        self._world.stop(replica)
         self.network.trace("stop", replica)
 
     def start(self, replica: int) -> None:
@@ -200,11 +203,11 @@ class Ensemble:
         servers.start(leader)
         await servers.restart(leader)
         """
-        if replica in self._processes:
+        if replica in self._world.running:
             raise ValueError(f"replica {replica} runs already")
         self.network.trace("start", replica)
-        self._processes[replica] = Process(self, replica, self._disks[replica])
-        self._cabling.dial()
+        self._world.start(replica)
+        self._world.dial()
 
     async def restart(self, replica: int) -> None:
         """Stop and start a replica; wait until it serves. Nothing that was acknowledged is lost."""
@@ -212,16 +215,12 @@ class Ensemble:
         self.start(replica)
         await self._loop.until(lambda: self._running(replica).serves)
 
-    def _running(self, replica: int) -> Process:
-        process = self._processes.get(replica)
+    def _running(self, replica: int) -> MemoryProcess:
+        process = self._world.running.get(replica)
         if process is None:
-            what = "does not run" if replica in self._disks else "is none of this ensemble"
+            what = "does not run" if replica in self._world.disks else "is none of this ensemble"
             raise ValueError(f"replica {replica} {what}")
         return process
-
-    def link_closed(self) -> None:
-        """A link was closed by a replica; it may be made anew. For the client's own use."""
-        self._cabling.dial_later()
 
     # ---------------------------------------------------------------------------------- sessions
 
@@ -240,7 +239,8 @@ class Ensemble:
             known = leader.replica.machine.session(session_id)
             if known is None:
                 return
-            leader.input(leader.expire, session_id, known.attachment)
+            request = ExpireRequest(session_id, known.attachment)
+            leader.input(leader.clients.origin.submit, Internal.EXPIRE, request)
             await self._loop.until(partial(self._is_over, session_id, known.attachment))
 
     def _is_over(self, session_id: int, attachment: int) -> bool:
@@ -285,17 +285,21 @@ class Ensemble:
         parties: who reaches everybody again; none: all do.
         """
         self.network.heal(self._parties(parties))
-        self._cabling.dial()
+        self._world.dial()
 
     def disconnect(self, zk: Client | None = None) -> None:
         """Break the connection of a client, or all; whoever wants to connects again at once.
 
         zk: the client.
         """
-        for process in self._processes.values():
-            for door in list(process.doors.values()):
-                if zk is None or door.dialer is self._dialer(zk):
-                    door.break_off()
+        for process in self._world.running.values():
+            self._break_connections(process, zk)
+
+    def _break_connections(self, process: MemoryProcess, zk: Client | None = None) -> None:
+        for connection in list(process.connections.values()):
+            assert isinstance(connection, KitConnection)
+            if zk is None or connection.dialer is self._dialer(zk):
+                connection.break_off()
 
     def _parties(self, named: Iterable[Client | int]) -> frozenset[Party]:
         return frozenset(map(self._party, named))
@@ -303,7 +307,7 @@ class Ensemble:
     def _party(self, named: Client | int) -> Party:
         if isinstance(named, Client):
             return self._dialer(named)
-        if named not in self._disks:
+        if named not in self._world.disks:
             raise ValueError(f"replica {named} is none of this ensemble")
         return named
 
@@ -389,7 +393,7 @@ class Ensemble:
         """
         with trio.CancelScope(shield=True) as scope:
             task_status.started(scope)
-            await self._loop.run()
+            await self._loop.keep_pumping()
 
 
 @scope

@@ -6,9 +6,6 @@ with when they left and come; how a replica changed; and what that means, in a s
 """
 
 from collections.abc import Callable
-from functools import partial
-from heapq import heappop, heappush
-from itertools import count
 from typing import Any, Final
 
 import attrs
@@ -16,12 +13,14 @@ import attrs
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.effects import Persist
 from coord.consensus.epochs import owner_of
-from coord.consensus.memory_log import MemoryLog
 from coord.consensus.messages import Message
 from coord.consensus.node import Node
 from coord.consensus.role import RoleName
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.quorums.tolerance import named
+from coord.virtual.disk import MemoryDisk
+from coord.virtual.node_driver import NodeDriver
+from coord.virtual.timeline import Timeline
 
 HEARTBEAT_MS: Final = 1000
 ELECTION_MS: Final = 2500
@@ -41,15 +40,15 @@ Draw = Callable[[int, int], int]
 """Returns a random number of a range, both ends included."""
 
 
-class SimulatedReplica:
+class SimulatedReplica(NodeDriver):
     """One replica: its disk, and its node while it runs."""
 
-    def __init__(self, settings: NodeSettings) -> None:
+    def __init__(self, voters: "SimulatedVoters", settings: NodeSettings) -> None:
+        super().__init__()
         self.settings = settings
-        self.log = MemoryLog()
+        self.log = MemoryDisk(settings.disk_id)
         self.node: Node | None = None
-        self.held: list[tuple[int, int, Message]] = []
-        """What is sent once a write to the disk is done: its number, to whom, what."""
+        self._voters = voters
         self.ticked_ms = 0
         """When it was last told the time."""
         self.shown: dict[str, Any] = {}
@@ -60,6 +59,12 @@ class SimulatedReplica:
         """When it is to be told the time, if nothing else happens before."""
         assert self.node is not None, "one that is down sleeps on"
         return min(self.node.deadline_ms, self.ticked_ms + TICK_MS)
+
+    def _write(self, persist: Persist) -> None:
+        self._voters.timeline.after(DISK_MS, self._voters.store, self, self.node, persist)
+
+    def _send(self, peer: int, message: Message) -> None:
+        self._voters.send(self, peer, message)
 
 
 @attrs.define
@@ -75,10 +80,8 @@ class SimulatedVoters:
     """Some voters with a quorum system, all of them just started."""
 
     def __init__(self, voters: int, quorums: str, draw: Draw) -> None:
-        self.now_ms = 0
+        self.timeline = Timeline()
         self._draw = draw
-        self._order = count()
-        self._due: list[tuple[int, int, Callable[[], None]]] = []
         self._cut: set[int] = set()
         """The replicas that the network does not reach."""
         self._told = Told()
@@ -86,6 +89,7 @@ class SimulatedVoters:
         members = tuple(EnsembleMember(n, 0, MemberRole.VOTER, f"replica:{n}", "") for n in ids)
         self.replicas = {
             n: SimulatedReplica(
+                self,
                 NodeSettings(
                     id=n,
                     disk_id=n,
@@ -93,12 +97,17 @@ class SimulatedVoters:
                     quorums=quorums,
                     heartbeat_ms=HEARTBEAT_MS,
                     election_ms=ELECTION_MS,
-                )
+                ),
             )
             for n in ids
         }
         for n in ids:
             self.start(n)
+
+    @property
+    def now_ms(self) -> int:
+        """The time of this run."""
+        return self.timeline.now_ms
 
     def take(self) -> dict[str, Any]:
         """Return what has happened since the last look, and who is cut off."""
@@ -115,14 +124,13 @@ class SimulatedVoters:
         for _ in range(EVENTS_MAX):
             wakes = [(r.wake_ms, n) for n, r in self.replicas.items() if r.node is not None]
             wake_ms, number = min(wakes, default=(until_ms + 1, 0))
-            if self._due and self._due[0][0] <= min(wake_ms, until_ms):
-                self.now_ms, _, happen = heappop(self._due)
-                happen()
+            if self.timeline.next_time <= min(wake_ms, until_ms):
+                self.timeline.run_next()
             elif wake_ms <= until_ms:
-                self.now_ms = max(self.now_ms, wake_ms)
+                self.timeline.now = max(self.now_ms, wake_ms)
                 self._input(self.replicas[number], Node.tick, self.now_ms)
             else:
-                self.now_ms = until_ms
+                self.timeline.now = until_ms
                 return
 
     # What people do.
@@ -134,7 +142,7 @@ class SimulatedVoters:
             return
         recovered = Recovered(hard=replica.log.hard)
         node = Node(replica.settings, recovered, replica.log, self._draw, self.now_ms)
-        replica.node, replica.held = node, []
+        replica.node, replica.waiting = node, []
         self._say(f"Replica {number} starts.")
         self._note(replica)
         for other in self.replicas:
@@ -181,9 +189,6 @@ class SimulatedVoters:
 
     # What follows.
 
-    def _at(self, delay_ms: int, happen: Callable[[], None]) -> None:
-        heappush(self._due, (self.now_ms + delay_ms, next(self._order), happen))
-
     def _reaches(self, one: int, other: int) -> bool:
         return not self._cut & {one, other}
 
@@ -211,25 +216,20 @@ class SimulatedVoters:
         if verb != Node.tick:
             node.tick(self.now_ms)
         verb(node, *arguments, **more)
-        while effects := node.take_effects():
-            for persist in effects.persist:
-                self._at(DISK_MS, partial(self._store, replica, node, persist))
-            for peer, message in effects.send:
-                self._send(replica, peer, message)
-            replica.held += effects.send_when_stored
+        for _effects in replica.perform(node):
+            pass  # no state machine applies the entries
         self._note(replica)
 
-    def _store(self, replica: SimulatedReplica, node: Node, persist: Persist) -> None:
+    def store(self, replica: SimulatedReplica, node: Node, persist: Persist) -> None:
+        """Complete a write of a node."""
         if replica.node is not node:
             return  # it was killed meanwhile
         replica.log.store(persist)
-        ready = [each for each in replica.held if each[0] <= persist.number]
-        replica.held = [each for each in replica.held if each[0] > persist.number]
-        for _, peer, message in ready:
-            self._send(replica, peer, message)
+        replica.release(persist.number)
         self._input(replica, Node.stored, persist.number)
 
-    def _send(self, replica: SimulatedReplica, peer: int, message: Message) -> None:
+    def send(self, replica: SimulatedReplica, peer: int, message: Message) -> None:
+        """Put a message on its way, and record it."""
         sender, receiver = replica.settings.id, self.replicas[peer]
         node = receiver.node
         travel_ms = self._draw(*TRAVEL_MS)
@@ -248,7 +248,7 @@ class SimulatedVoters:
             if node is not None and receiver.node is node and self._reaches(sender, peer):
                 self._input(receiver, Node.receive, sender, message)
 
-        self._at(travel_ms, arrive)
+        self.timeline.after(travel_ms, arrive)
 
     # What is told.
 

@@ -22,9 +22,9 @@ SUPER = "super:secret"
 async def servers(autojump_clock):
     """Five replicas with a super user."""
     servers = Ensemble(5, random.Random(1), 0.0, "majority")
-    settings = jute.decode_all(Settings, servers.founding.genesis)
+    settings = jute.decode_all(Settings, servers._world.settings.genesis)
     genesis = jute.encode(attrs.evolve(settings, super_digest=digest_id(SUPER.encode())))
-    servers.founding = attrs.evolve(servers.founding, genesis=genesis)
+    servers._world.settings = attrs.evolve(servers._world.settings, genesis=genesis)
     async with trio.open_nursery() as nursery:
         scope = await nursery.start(servers.keep_running)
         for replica in servers.replicas:

@@ -10,12 +10,13 @@ import attrs
 
 from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import EnsembleMember
-from coord.consensus.effects import Effects
+from coord.consensus.effects import Effects, Persist
 from coord.consensus.log import LogEntry
 from coord.consensus.messages import Message, PreVote, PreVoteReply, Refusal, encode
 from coord.consensus.node import Node
 from coord.consensus.role import RoleName
 from coord.consensus.settings import NodeSettings, Recovered
+from coord.virtual.node_driver import NodeDriver
 from tests.exploration.bounds import NOTHING
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.invariants import SAID, Invariants, require
@@ -33,16 +34,16 @@ def lowest(low: int, high: int) -> int:
     return low
 
 
-class ExploredReplica:
+class ExploredReplica(NodeDriver):
     """One replica at one moment; a verb takes it to another."""
 
     draw = staticmethod(lowest)
 
     def __init__(self, settings: NodeSettings) -> None:
+        super().__init__()
         self.settings = settings
         self.disk = SimulatedDisk(settings.disk_id)
         self.life = 0
-        self.waiting: list[tuple[int, int, Message]] = []
         self.letters: list[Letter] = []
         self.decided: dict[int, tuple[int, int]] = {}
         """What it ever knew as committed: (chain, first epoch in which it knew) by index."""
@@ -70,9 +71,7 @@ class ExploredReplica:
         number = self.disk.under_way[0].number
         self.disk.sync(number)
         self.node.stored(number)
-        while self.waiting and self.waiting[0][0] <= number:
-            _, peer, message = self.waiting.pop(0)
-            self._send(peer, message)
+        self.release(number)
         self._perform()
 
     def drain(self) -> None:
@@ -150,18 +149,14 @@ class ExploredReplica:
     def _perform(self) -> None:
         """Do what the node asks for, until it asks for nothing."""
         self._observe()
-        while effects := self.node.take_effects():
-            for persist in effects.persist:
-                self.disk.write(persist)
-            for peer, message in effects.send:
-                self._send(peer, message)
-            for late in effects.send_when_stored:
-                if late not in self.waiting:
-                    self.waiting.append(late)
+        for effects in self.perform(self.node):
             for entry in effects.apply:
                 self._apply(entry)
             self._answer_reads(effects)
             self._observe()
+
+    def _write(self, persist: Persist) -> None:
+        self.disk.write(persist)
 
     def _send(self, peer: int, message: Message) -> None:
         if message.TAG in SAID:

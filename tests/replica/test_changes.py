@@ -281,7 +281,7 @@ def founded_by_the_first_release(quorums="majority", *, older=(OLDER,)):
     carry = ensemble.network.carry
 
     def carry_from_older(end):
-        if end.life.id in older:
+        if end.process.id in older:
             end.queue = [frame[:-5] if frame[0] == Hello.TAG else frame for frame in end.queue]
         carry(end)
 

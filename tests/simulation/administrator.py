@@ -82,7 +82,7 @@ class Administrator(SimulatedClient):
         if self.is_working and self.is_idle and world.history.configuration is not None:
             self._ask(world.history.configuration)
         mean_us = world.plan.faults.change * MS
-        world.timeline.at(int(world.random.expovariate(1 / mean_us)), self._work)
+        world.timeline.after(int(world.random.expovariate(1 / mean_us)), self._work)
 
     def _ask(self, now: Configuration) -> None:
         version = self._world.history.configuration_zxid
@@ -184,7 +184,7 @@ class Administrator(SimulatedClient):
     def _look_after_machines(self) -> None:
         """Stop those that were removed, or never let in, and do not end by themselves."""
         world = self._world
-        world.timeline.at(LOOK_MS * MS, self._look_after_machines)
+        world.timeline.after(LOOK_MS * MS, self._look_after_machines)
         leader, configuration = world.leader, world.history.configuration
         asked = [] if self.is_dead else self._outstanding_changes()
         if leader is None or configuration is None:

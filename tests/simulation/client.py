@@ -77,7 +77,7 @@ class SimulatedClient:
         host = world.random.choice(running)
         self._sent = Sent(self.number, self._who)
         world.pipes_made += 1
-        self._pipe = world.pipe_class(self, host.life, world.pipes_made, self._sent)
+        self._pipe = ClientPipe(self, host.life, world.pipes_made, self._sent)
         self._protocol = ClientConnection()
         self._outstanding.clear()
         self._pings.clear()
@@ -108,7 +108,7 @@ class SimulatedClient:
         pipe, self._pipe = self._pipe, None
         self._is_open = False
         if pipe is not None:
-            pipe.close(is_silent=is_silent)
+            pipe.drop(is_silent=is_silent)
         if self.is_working and self._world.chance(0.1):
             away_us = self._world.random.randrange(2 * self.timeout_ms * MS)
             self._away_until = self._world.timeline.now + away_us
@@ -121,7 +121,7 @@ class SimulatedClient:
         self._drop(is_silent=False)
         away_us = (self.timeout_ms + self._world.random.randint(-40, 20)) * MS
         self._away_until = self._world.timeline.now + 2 * away_us
-        self._world.timeline.at(away_us, self._connect)
+        self._world.timeline.after(away_us, self._connect)
 
     def doze(self) -> None:
         """Say nothing, and hear nothing, until `wake`."""
@@ -145,7 +145,7 @@ class SimulatedClient:
             self._drop(is_silent=False)
         elif self._is_open and now - self._spoke_us > timeout_us // 3 and not self._pings:
             self._pings.append(self._request(OpCode.PING, None, xid=Xid.PING))
-        self._world.timeline.at(timeout_us // 8, self._timer)
+        self._world.timeline.after(timeout_us // 8, self._timer)
 
     # ----------------------------------------------------------------------------- sending
 
@@ -180,7 +180,7 @@ class SimulatedClient:
                 self._is_open = self.holds_lock = False
                 self._send(OpCode.CLOSE_SESSION, None)
         think_us = int(world.random.expovariate(1 / world.plan.think_us)) * self.pace
-        world.timeline.at(think_us, self._work)
+        world.timeline.after(think_us, self._work)
 
     def _work_on_lock(self) -> None:
         world = self._world
@@ -193,7 +193,7 @@ class SimulatedClient:
 
     def sync_at(self, life) -> None:
         """Ask for what is newest, if it is this process that serves us."""
-        if self._is_open and self._pipe is not None and self._pipe.life is life:
+        if self._is_open and self._pipe is not None and self._pipe.process is life:
             self._send(*self._world.workload._sync())
 
     def probe(self) -> None:

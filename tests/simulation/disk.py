@@ -8,8 +8,9 @@ import random
 from collections import deque
 
 from coord.consensus.effects import InstalledSnapshot, Persist
-from coord.consensus.log import ORIGIN, HardState, LogEntry, LogPosition, follows, position_after
+from coord.consensus.log import LogEntry, LogPosition, follows, position_after
 from coord.storage.errors import DamagedEntry, DamagedTree, DiskFull
+from coord.virtual.disk import MemoryDisk
 from tests.simulation.invariants import require
 from tests.simulation.tree import Image
 
@@ -18,24 +19,17 @@ class Crash(Exception):  # noqa: N818 - named for what happens
     """The process stops here and now."""
 
 
-class SimulatedDisk:
-    """The log and the hard state, which check what is written; a `LogReader`."""
+class SimulatedDisk(MemoryDisk):
+    """A disk that checks what is written, and on which writes take time."""
 
     def __init__(self, disk_id: int) -> None:
-        self.disk_id = disk_id
-        self.hard = HardState()
-        self.base = ORIGIN
-        self.entries: list[LogEntry] = []
+        super().__init__(disk_id)
         self.highest = 0
         """The greatest last index that this disk ever had."""
         self.is_damaged = False
         """Something on it cannot be read, or could not."""
         self.under_way: deque[Persist] = deque()
         """Transactions that are not durable yet, or not seen."""
-
-    @property
-    def last_index(self) -> int:
-        return self.base.index + len(self.entries)
 
     @property
     def settled_index(self) -> int:
@@ -52,34 +46,17 @@ class SimulatedDisk:
         """Entries that were stored are neither there nor replaced."""
         return False
 
-    def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
-        inside = self.base.index < first <= last <= self.last_index
-        require(inside, f"10: entries {first}..{last} are not all in the log")
-        found: list[LogEntry] = []
-        size = 0
-        for index in range(first, last + 1):
-            entry = self.entry(index)
-            size += len(entry.payload)
-            if found and size > bytes_max:
-                break
-            found.append(entry)
-        return found
-
-    def entry(self, index: int) -> LogEntry:
-        """One entry of the log."""
-        return self.entries[index - self.base.index - 1]
-
     def write(self, persist: Persist) -> None:
         self.under_way.append(persist)
 
     def sync(self, number: int) -> None:
         while self.under_way and self.under_way[0].number <= number:
-            self._store(self.under_way.popleft())
+            self.store(self.under_way.popleft())
 
     def lose(self, survivors: int) -> None:
         """The process stops; of what is under way only the first few transactions survive."""
         for _ in range(min(survivors, len(self.under_way))):
-            self._store(self.under_way.popleft())
+            self.store(self.under_way.popleft())
         self.under_way.clear()
 
     def trim(self, index: int) -> None:
@@ -88,38 +65,30 @@ class SimulatedDisk:
             self.base = position_after(self.entry(index))
             del self.entries[:count]
 
-    def _store(self, persist: Persist) -> None:
-        if persist.snapshot is not None:
-            self._replace_all(persist.snapshot)
-        if persist.truncate_after is not None:
-            require(persist.truncate_after >= self.floor, "9: a committed entry is truncated")
-            del self.entries[persist.truncate_after - self.base.index :]
-        for entry in persist.entries:
-            require(entry.index == self.last_index + 1, f"1: entry {entry.index} leaves a gap")
-            is_next = follows(self.last.chain, entry)
-            require(is_next, f"1: entry {entry.index} does not follow the one before")
-            self.entries.append(entry)
+    def store(self, persist: Persist) -> None:
+        old = self.hard
+        super().store(persist)
         self.highest = max(self.highest, self.last_index)
-        if persist.hard is not None:
-            self._raise(persist.hard)
+        hard = self.hard
+        require(hard.promised >= old.promised, "9: a durable promise fell")
+        require(hard.current_epoch >= old.current_epoch, "9: a durable epoch fell")
+        require(hard.commit_index >= old.commit_index, "9: a durable commit index fell")
+        require(hard.current_epoch <= hard.promised, "9: an epoch is current, not promised")
         self._check()
 
-    def _replace_all(self, snapshot: InstalledSnapshot) -> None:
-        self.base = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
-        self.entries = []
+    def _truncate(self, after: int) -> None:
+        require(after >= self.floor, "9: a committed entry is truncated")
+        super()._truncate(after)
+
+    def _append(self, entry: LogEntry) -> None:
+        is_next = entry.index == self.last_index + 1 and follows(self.last.chain, entry)
+        require(is_next, f"1: entry {entry.index} does not follow the one before")
+        super()._append(entry)
 
     @property
     def floor(self) -> int:
         """Nothing is truncated up to here."""
         return self.hard.commit_index
-
-    def _raise(self, hard: HardState) -> None:
-        old = self.hard
-        require(hard.promised >= old.promised, "9: a durable promise fell")
-        require(hard.current_epoch >= old.current_epoch, "9: a durable epoch fell")
-        require(hard.commit_index >= old.commit_index, "9: a durable commit index fell")
-        require(hard.current_epoch <= hard.promised, "9: an epoch is current, not promised")
-        self.hard = hard
 
     def _check(self) -> None:
         last, hard = self.last, self.hard
@@ -176,12 +145,12 @@ class HostDisk(SimulatedDisk):
         epoch, last_index = self.witnessed
         return epoch == self.hard.current_epoch and self.settled_index < last_index
 
-    def _store(self, persist: Persist) -> None:
+    def store(self, persist: Persist) -> None:
         owed = self.owes
         if persist.entries or persist.snapshot is not None or persist.truncate_after is not None:
             self.hidden = []
         self.unreadable -= {entry.index for entry in persist.entries}
-        super()._store(persist)
+        super().store(persist)
         self.new_chains += [entry.chain for entry in persist.entries]
         if not (owed and self.owes):
             self.witnessed = (self.hard.current_epoch, self.settled_index)

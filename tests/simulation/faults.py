@@ -51,7 +51,7 @@ class Nemesis:
     def _every(self, mean_ms: int, action: Callable[[], None]) -> None:
         if mean_ms:
             delay_us = int(self.random.expovariate(1 / (mean_ms * MS)))
-            self.world.timeline.at(delay_us, self._again, mean_ms, action)
+            self.world.timeline.after(delay_us, self._again, mean_ms, action)
 
     def _again(self, mean_ms: int, action: Callable[[], None]) -> None:
         if self.is_on:
@@ -140,7 +140,7 @@ class Nemesis:
             if other != leader:
                 self.world.network.break_link(leader, other)
         self.world.network.isolate({leader})
-        self.world.timeline.at(self.random.choice((10, 60, 800)) * MS, self.world.network.mend)
+        self.world.timeline.after(self.random.choice((10, 60, 800)) * MS, self.world.network.mend)
         self.world.ask_when_deposed(self.world.hosts[leader])
 
     def _clog(self) -> None:
@@ -177,7 +177,7 @@ class Nemesis:
         self._count("full disk")
         host.disk.is_full = True
         duration_us = int(self.random.expovariate(1 / (200 * MS)))
-        self.world.timeline.at(duration_us, self._make_room, host)
+        self.world.timeline.after(duration_us, self._make_room, host)
 
     def _make_room(self, host: Host) -> None:
         host.disk.is_full = False

@@ -170,7 +170,7 @@ class FileStock:
         self._unflushed = 0
         self.snapshots = Checkpointer(self._storage, SimulatedWriter(life.host))
         if self._world.chance(0.6):
-            self._world.timeline.at(self._world.draw(0, 200_000), life.input, self._write_ahead)
+            self._world.timeline.after(self._world.draw(0, 200_000), life.input, self._write_ahead)
 
     def _write_ahead(self) -> None:
         self._storage.write_ahead()

@@ -16,7 +16,7 @@ import trio
 from coord import client
 from coord.client import asyncio as asyncio_client
 from coord.client.bridge import TrioThread
-from tests.simulation.clock import Timeline
+from coord.virtual.timeline import Timeline
 
 SECOND = 1_000_000
 
@@ -59,7 +59,7 @@ class TimelineClock(trio.abc.Clock):
 
     def run_sync_soon(self, function: Callable[..., object], *arguments: object) -> None:
         """Stand in for a `TrioToken`."""
-        self.timeline.at(0, self._call, function, arguments)
+        self.timeline.after(0, self._call, function, arguments)
 
     def _call(self, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
         self.wake()
@@ -77,7 +77,7 @@ class TimelineLoop(asyncio.AbstractEventLoop):
 
     def call_later(self, delay, callback, *arguments, context=None) -> asyncio.Handle:
         handle = asyncio.Handle(callback, arguments, self, context)
-        self._clock.timeline.at(math.ceil(delay * SECOND), self._run, handle)
+        self._clock.timeline.after(math.ceil(delay * SECOND), self._run, handle)
         return handle
 
     def call_soon(self, callback, *arguments, context=None) -> asyncio.Handle:

@@ -99,7 +99,7 @@ class Host:
         self.report_durable()
         self.world.trace("stop", self.id, what)
         self.world.network.process_ended(life, is_silent=is_silent)
-        for pipe in list(life.pipes.values()):
+        for pipe in list(life.connections.values()):
             pipe.server_died()
         self.world.invariants.ended(life)
 
@@ -134,20 +134,20 @@ class Host:
     def _make_due(self, at: int) -> None:
         self._is_due = True
         at = max(at, self.paused_until)
-        self.world.timeline.at(at - self.world.timeline.now, self._round, self.life)
+        self.world.timeline.after(at - self.world.timeline.now, self._round, self.life)
 
     def _keep_ticking(self, life: Life) -> None:
         has_alarm = self._alarm is not None and self._alarm[0] is life
         if self.life is life and not has_alarm:
             self.wake_after(0)
-            self.world.timeline.at(life.replica.tick_every_ms * MS, self._keep_ticking, life)
+            self.world.timeline.after(life.replica.tick_every_ms * MS, self._keep_ticking, life)
 
     def _set_alarm(self, life: Life) -> None:
         due_ms = max(life.replica.due_ms, life.replica.now_ms + 1)
         if self._alarm != (life, due_ms):
             self._alarm = life, due_ms
             delay_us = self.clock.true_us(due_ms) + 1 - self.world.timeline.now
-            self.world.timeline.at(max(0, delay_us), self._ring, self._alarm)
+            self.world.timeline.after(max(0, delay_us), self._ring, self._alarm)
 
     def _ring(self, alarm: tuple[Life, int]) -> None:
         if alarm is self._alarm and alarm[0] is self.life:
@@ -183,7 +183,7 @@ class Host:
     def _crash_in_effects(self, life: Life) -> None:
         """What was handed to the system before the crash goes out, as far as it got."""
         self.world.counts["fault crash between effects"] += 1
-        for pipe in life.pipes.values():
+        for pipe in life.connections.values():
             pipe.note_attachment()
         for end in life.dirty:
             if end.queue and self.world.chance(0.5):
@@ -200,7 +200,7 @@ class Host:
 
     def commit_later(self, number: int) -> None:
         """The disk begins with what was staged."""
-        self.world.timeline.at(self._disk_us(), self._commit, self.life, number)
+        self.world.timeline.after(self._disk_us(), self._commit, self.life, number)
 
     def _commit(self, life: Life, number: int) -> None:
         if self.life is not life:
@@ -217,4 +217,4 @@ class Host:
 
     def disk_job(self, done: Callable[..., None], *arguments: Any) -> None:
         """Something else is done on the disk, beside the log; then the loop is told."""
-        self.world.timeline.at(self._disk_us(), self.input, self.life, done, arguments)
+        self.world.timeline.after(self._disk_us(), self.input, self.life, done, arguments)

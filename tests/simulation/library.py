@@ -19,7 +19,7 @@ import trio
 
 from coord.client import Client, bridge
 from coord.client.testing.chance import decided_by
-from coord.client.testing.doors import ClientStream
+from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.settings import Limits
 from coord.storage import snapshots
@@ -111,7 +111,7 @@ class StreamPipe(ClientPipe):
 
     def send(self, data: bytes | None) -> None:
         if data is None:
-            self.close(is_silent=True)
+            self.drop(is_silent=True)
         elif self.is_open:
             super().send(data)
 
@@ -119,7 +119,7 @@ class StreamPipe(ClientPipe):
         now = self._world.timeline.now
         self.departures.append(now)
         if now < self.client.lags_until:
-            self.hold_until(0, now + LAG_US)
+            self.down.hold_until(now + LAG_US)
         return frames
 
 
@@ -139,7 +139,7 @@ class ClientLine:
         pipe.stream.arrived(data)
         self.world.clock.wake()
         if self.after_reply is not None:
-            self.world.timeline.at(1, self.after_reply)
+            self.world.timeline.after(1, self.after_reply)
 
     def disconnected(self, pipe: StreamPipe) -> None:
         pipe.stream.arrived(None)
@@ -159,7 +159,8 @@ class ClientLine:
         until = max(self._silent_until, self.world.timeline.now + int(seconds * SECOND))
         self._silent_until = until
         for each in self._pipes:
-            each.hold_until(until, until)
+            each.up.hold_until(until)
+            each.down.hold_until(until)
 
     def lag(self, seconds: float) -> None:
         self.world.counts["fault late replies"] += 1
@@ -175,14 +176,14 @@ class ClientLine:
                 self.lag(rng.uniform(0.2, 2))
             case 2:
                 self.lag(0.3)
-                self.world.timeline.at(299 * MS, self._break)
+                self.world.timeline.after(299 * MS, self._break)
             case _:
                 self._break()
 
     def _break(self) -> None:
         self.world.counts["fault client cut"] += 1
         for each in self._pipes:
-            each.close(is_silent=False)
+            each.drop(is_silent=False)
             self.disconnected(each)
 
     def sync_at(self, life) -> None:
@@ -291,7 +292,7 @@ class LibraryRun(Run):
                 users.start_soon(flavour.run, partial(self._use, user, self.program.work))
             await trio.sleep(self.plan.election_ms / 1000)
             nemesis = Nemesis(world)
-            world.timeline.at(world.draw(0, self.plan.faulty_ms * MS // 2), self._cut_power)
+            world.timeline.after(world.draw(0, self.plan.faulty_ms * MS // 2), self._cut_power)
             await trio.sleep(self.plan.faulty_ms / 1000)
             nemesis.is_on = False
             world.calm()
@@ -320,7 +321,7 @@ class LibraryRun(Run):
     def _keep_starting(self) -> None:
         """Damage may be found, and end a replica, long after the faults."""
         self.world.start_all()
-        self.world.timeline.at(200 * MS, self._keep_starting)
+        self.world.timeline.after(200 * MS, self._keep_starting)
 
     def __str__(self) -> str:
         return f"{type(self.program).__name__.lower()} on {super().__str__()}"

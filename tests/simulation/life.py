@@ -9,32 +9,27 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.driver import ClientLimits, ReplicaSettings
 from coord.replica.messages import MemberAddresses
-from coord.replica.replica import Replica
 from coord.state.store import Store
+from coord.virtual.process import VirtualProcess
 from tests.simulation.disk import Crash
 from tests.simulation.files import FileStock
-from tests.simulation.network import LinkEnd
-from tests.simulation.pipe import ClientPipe
+from tests.simulation.network import QueuedEnd
 from tests.simulation.stock import Stock
 
 GATHER_US = 1000
 """While writes are gathered, the loop comes again after this time."""
 
 
-class Life:
-    """One process of a replica; its own `Driver`."""
-
-    backups = None
+class Life(VirtualProcess):
+    """One process of a replica, which may crash between any two effects."""
 
     def __init__(self, host) -> None:
         self.host = host
         self.id = host.id
         world, clock = host.world, host.clock
         plan = world.plan
-        self.dirty: list[LinkEnd] = []
+        self.dirty: list[QueuedEnd] = []
         """Ends of links with something to send or to close, in that order."""
-        self.pipes: dict[int, ClientPipe] = {}
-        self.marked: set[int] = set()
         self._unwritten: list[Persist] = []
         self._under_way = 0
         """Writes of the log."""
@@ -47,7 +42,7 @@ class Life:
         world.counts["premise 14"] += 1
         self.stock = FileStock(self) if plan.has_files else Stock(self)
         recovered = self.stock.recovered()
-        self.replica = Replica(
+        super().__init__(
             ReplicaSettings(
                 node=self._settings(),
                 tick_ms=plan.tick_ms,
@@ -60,11 +55,9 @@ class Life:
             ),
             recovered,
             self.stock.snapshots,
-            self,
             world.draw,
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
-        self.clients, self.node = self.replica.clients, self.replica.node
         if plan.has_feeds:
             self._slice_events()
         world.invariants.opened(recovered.applied, self.replica.machine.digest)
@@ -127,24 +120,10 @@ class Life:
     def warn(self, line: str) -> None:
         self.host.world.trace("warn", self.id, line)
 
-    complain = warn
-
-    def answer_command(self, word: str) -> bytes:
-        return b""
-
     # ------------------------------------------------------------------------- what comes in
 
     def input(self, handler, *arguments) -> None:  # type: ignore[no-untyped-def]
         self.host.input(self, handler, arguments)
-
-    def received(self, end: LinkEnd, frames: list[bytes]) -> None:
-        for frame in frames:
-            if end.is_closing:
-                return
-            self.replica.received(end.link, frame)
-
-    def unlinked(self, end: LinkEnd) -> None:
-        self.replica.unlinked(end.link)
 
     def stored(self, number: int) -> None:
         world, disk = self.host.world, self.host.disk
@@ -221,12 +200,7 @@ class Life:
                     network.carry(end)
                 if end.is_closing:
                     network.hang_up(end)
-        # In the order of their numbers: replicas keep connections in sets.
-        while self.marked:
-            marked, self.marked = sorted(self.marked), set()
-            for number in marked:
-                if number in self.pipes:
-                    self.pipes[number].flush()
+        self.flush_connections()
 
     def _write(self) -> None:
         is_busy = self._under_way >= self.host.world.plan.writes_at_once or self.replica.is_behind

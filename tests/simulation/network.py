@@ -9,7 +9,8 @@ from collections import defaultdict
 
 from coord.consensus.messages import MESSAGES
 from coord.replica import messages as peer_messages
-from coord.replica.links import Link
+from coord.virtual.process import LinkEnd
+from coord.virtual.timeline import OrderedChannel
 from tests.simulation.invariants import SAID, require
 
 DIAL_AGAIN_US = 30_000
@@ -29,38 +30,28 @@ HARDY = frozenset(MESSAGES) | {130, 133, 134}
 """Tags of messages that may come in any way: Forward, BarrierRequest and BarrierReply, too."""
 
 
-class LinkEnd:
-    """One end of a link: the transport that a life writes to."""
-
-    unsent_bytes = 0
+class QueuedEnd(LinkEnd):
+    """An end of a link whose frames leave when the life flushes them."""
 
     def __init__(self, life, peer: int) -> None:
-        self.life = life
-        self.peer = peer
-        self.address = f"replica {peer}"
-        self.link: Link
-        self.other: LinkEnd
+        super().__init__(life, peer)
+        self.other: QueuedEnd
         self.queue: list[bytes] = []
-        self.is_closing = False
-        self.is_open = True
-        self.last_arrival = 0
-
-    def vouches_for(self, peer: int) -> bool:
-        return True
+        self.channel = OrderedChannel(life.host.world.timeline)
 
     def send(self, frame: bytes) -> None:
         if self.is_closing or not self.is_open:
             return
         if frame[0] == peer_messages.LinkRefusal.TAG:
             self._refuse(frame)
-        self.life.boundary()
+        self.process.boundary()
         if not self.queue:
-            self.life.dirty.append(self)
+            self.process.dirty.append(self)
         self.queue.append(frame)
 
     def _refuse(self, frame: bytes) -> None:
         is_overtaken = OVERTAKEN in frame
-        self.life.host.world.counts["Hello overtaken"] += is_overtaken
+        self.process.host.world.counts["Hello overtaken"] += is_overtaken
         is_known = is_overtaken or STRANGER in frame or RIVAL in frame
         is_right = is_known or not self.other.is_open
         require(is_right, f"15: a link is refused: {frame!r}")
@@ -68,13 +59,13 @@ class LinkEnd:
     def close(self) -> None:
         """Close after what is queued is sent."""
         self.is_closing = True
-        self.life.dirty.append(self)
+        self.process.dirty.append(self)
 
 
 class SimulatedNetwork:
     def __init__(self, world) -> None:
         self._world = world
-        self._ends: defaultdict[tuple[int, int], list[LinkEnd]] = defaultdict(list)
+        self._ends: defaultdict[tuple[int, int], list[QueuedEnd]] = defaultdict(list)
         """By (here, there), the newest last: two replicas may have dialled each other."""
         self.cut: set[tuple[int, int]] = set()
         """(sender, receiver) pairs over which nothing comes."""
@@ -100,7 +91,7 @@ class SimulatedNetwork:
         if hosts[high].life is None or self._ends[high, low]:
             return  # its next start, or the end of the link, begins it again
         if not (self._dial(high, low) or self._dial(low, high)):
-            self._world.timeline.at(DIAL_AGAIN_US, self.keep_dialing, high, low)
+            self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
 
     def dial_too(self, one: int, other: int) -> bool:
         """One of two that have a link dials as well, as it may that did not see the other come."""
@@ -113,77 +104,70 @@ class SimulatedNetwork:
             return False
         if other not in dialer.node.membership.others:
             return False
-        here, there = LinkEnd(dialer, other), LinkEnd(target, one)
+        here, there = QueuedEnd(dialer, other), QueuedEnd(target, one)
         here.other, there.other = there, here
         self._ends[one, other].append(here)
         self._ends[other, one].append(there)
         world.counts["link"] += 1
-        dialer.input(self._open, here, other)
-        target.input(self._open, there, 0)
+        here.opened(is_dialer=True)
+        there.opened(is_dialer=False)
         return True
-
-    def _open(self, end: LinkEnd, peer: int) -> None:
-        links = end.life.replica.links
-        end.link = links.dialed(end, peer) if peer else links.accepted(end)
 
     def break_link(self, one: int, other: int) -> None:
         for end in self._ends[one, other].copy():
             self._world.trace("link", one, other, "breaks")
             self._part(end)
 
-    def hang_up(self, end: LinkEnd) -> None:
+    def hang_up(self, end: QueuedEnd) -> None:
         """One side has closed its end; the other one sees that behind what was sent before."""
         if end.is_open:
             self._close(end)
-            wait_us = max(0, end.last_arrival - self._world.timeline.now) + 1
-            self._world.timeline.at(wait_us, self._close, end.other)
+            wait_us = max(0, end.channel.last_arrival - self._world.timeline.now) + 1
+            self._world.timeline.after(wait_us, self._close, end.other)
 
-    def _close(self, end: LinkEnd) -> None:
+    def _close(self, end: QueuedEnd) -> None:
         if end.is_open:
-            end.is_open = False
-            end.life.input(end.life.unlinked, end)
+            end.ended()
             self._forget(end)
 
-    def _part(self, end: LinkEnd) -> None:
-        for side in (end, end.other):
-            if side.is_open:
-                side.is_open = False
-                side.life.input(side.life.unlinked, side)
+    def _part(self, end: QueuedEnd) -> None:
+        end.ended()
+        end.other.ended()
         self._forget(end)
 
-    def _forget(self, end: LinkEnd) -> None:
+    def _forget(self, end: QueuedEnd) -> None:
         """The link counts no more; where there is no other, it is dialled again after a while."""
-        here, there = end.life.id, end.peer
+        here, there = end.process.id, end.peer
         ends = self._ends[here, there]
         if end in ends:
             ends.remove(end)
             self._ends[there, here].remove(end.other)
             if not ends:
                 high, low = max(here, there), min(here, there)
-                self._world.timeline.at(DIAL_AGAIN_US, self.keep_dialing, high, low)
+                self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
 
     def process_ended(self, life, *, is_silent: bool) -> None:
         """A process is gone; its peers see it soon, or after long when the machine died."""
         for peer in self._world.replicas:
             for end in self._ends.pop((life.id, peer), ()):
                 end.is_open = False
-                self._world.timeline.at(400_000 if is_silent else 200, self._close, end.other)
+                self._world.timeline.after(400_000 if is_silent else 200, self._close, end.other)
             self._ends.pop((peer, life.id), None)
 
     # ---------------------------------------------------------------------------- messages
 
-    def carry(self, end: LinkEnd) -> None:
+    def carry(self, end: QueuedEnd) -> None:
         """Take what a life has put into its end of a link."""
         frames, end.queue = end.queue, []
         if not end.is_open:
             return
         world, faults = self._world, self._world.faults
-        here, there = end.life.id, end.peer
+        here, there = end.process.id, end.peer
         for frame in frames:
             tag = frame[0]
             self._sent[tag] += 1
             if tag in SAID:
-                world.invariants.said(end.life.host.disk, frame)
+                world.invariants.said(end.process.host.disk, frame)
             if world.is_traced:
                 world.trace("send", here, there, NAMES[tag], frame.hex())
         if (here, there) in self.cut:
@@ -193,11 +177,9 @@ class SimulatedNetwork:
             frames = [frame for frame in frames if self._is_spared(here, there, frame)]
             if not frames:
                 return
-        now = world.timeline.now
-        arrival = now + int(world.random.expovariate(1 / faults.delay_us))
-        arrival = max(arrival, end.last_arrival, self.held_until.get((here, there), 0))
-        end.last_arrival = arrival
-        world.timeline.at(arrival - now, self._arrive, end.other, frames)
+        end.channel.hold_until(self.held_until.get((here, there), 0))
+        delay_us = int(world.random.expovariate(1 / faults.delay_us))
+        end.channel.carry(delay_us, self._arrive, end.other, frames)
 
     def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
         """Whether a message goes its usual way; else, or besides, do with it what is drawn."""
@@ -220,24 +202,24 @@ class SimulatedNetwork:
     def _deliver_late(self, here: int, there: int, frame: bytes) -> None:
         longest_us = self._world.random.choice((2000, 20_000, 1_000_000))
         delay_us = self._world.random.randrange(longest_us)
-        self._world.timeline.at(delay_us, self._arrive_late, here, there, frame)
+        self._world.timeline.after(delay_us, self._arrive_late, here, there, frame)
 
     def _arrive_late(self, here: int, there: int, frame: bytes) -> None:
         for end in self._ends[there, here][-1:]:
             if end.is_open:
-                end.life.input(self._hand_over_late, end, frame)
+                end.process.input(self._hand_over_late, end, frame)
 
-    def _hand_over_late(self, end: LinkEnd, frame: bytes) -> None:
+    def _hand_over_late(self, end: QueuedEnd, frame: bytes) -> None:
         if end.link.ready and not end.is_closing:
-            end.life.replica.received(end.link, frame)
+            end.process.replica.received(end.link, frame)
 
-    def _arrive(self, end: LinkEnd, frames: list[bytes]) -> None:
+    def _arrive(self, end: QueuedEnd, frames: list[bytes]) -> None:
         if not end.is_open:
             return
-        if (end.peer, end.life.id) in self.cut:
-            self._swallow(end.peer, end.life.id, len(frames))
+        if (end.peer, end.process.id) in self.cut:
+            self._swallow(end.peer, end.process.id, len(frames))
             return
-        end.life.input(end.life.received, end, frames)
+        end.arrived(frames)
 
     def _swallow(self, here: int, there: int, count: int) -> None:
         self._world.counts["fault swallowed by a partition"] += count

@@ -12,15 +12,16 @@ from coord.consensus.log import LogEntry
 from coord.quorums import parse
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.permissions import digest_id
+from coord.virtual.process import leader_among
+from coord.virtual.timeline import Timeline
 from tests.simulation.administrator import CREDENTIAL, Administrator
 from tests.simulation.client import SimulatedClient
-from tests.simulation.clock import MS, Timeline
+from tests.simulation.clock import MS
 from tests.simulation.device import Devices
 from tests.simulation.history import ObservedHistory
 from tests.simulation.host import Host
 from tests.simulation.invariants import Invariants
 from tests.simulation.network import SimulatedNetwork
-from tests.simulation.pipe import ClientPipe
 from tests.simulation.plan import Faults, Plan
 from tests.simulation.workload import USERS, Workload
 
@@ -34,7 +35,6 @@ def newcomer(number: int, role: MemberRole = MemberRole.VOTER) -> EnsembleMember
 
 
 class World:
-    pipe_class: type[ClientPipe] = ClientPipe
     settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
     """What the ensemble is founded with."""
     devices: Devices
@@ -43,7 +43,7 @@ class World:
         self.plan = plan
         self.faults = plan.faults
         self.random = random.Random(f"world {plan.seed}")
-        self.timeline = Timeline()
+        self.timeline = Timeline(1000 * MS)
         self.counts: Counter[str] = Counter()
         self.is_traced = is_traced
         self.lines: list[str] = []
@@ -137,7 +137,7 @@ class World:
         self.counts["expiry held up"] += 1
         others = [number for number in self.replicas if number != leader]
         self.network.partition({pair for n in others for pair in ((leader, n), (n, leader))})
-        self.timeline.at(4 * self.plan.election_ms * MS, self.network.mend)
+        self.timeline.after(4 * self.plan.election_ms * MS, self.network.mend)
         self.dozing.wake()
         self.dozing = None
 
@@ -148,7 +148,7 @@ class World:
             return
         self.counts["fault change interrupted"] += 1
         if draw() < 0.3:
-            self.timeline.at(int(20 * MS * draw()), self._interrupt, leader)
+            self.timeline.after(int(20 * MS * draw()), self._interrupt, leader)
             return
         self.network.isolate({leader, *(number for number in self.replicas if draw() < 0.3)})
         self.ask_when_deposed(self.hosts[leader])
@@ -162,7 +162,7 @@ class World:
             self.counts["fault sync at a deposed leader"] += 1
             for client in self.clients:
                 client.sync_at(old.life)
-        self.timeline.at(10 * MS, self.ask_when_deposed, old, times - 1)
+        self.timeline.after(10 * MS, self.ask_when_deposed, old, times - 1)
 
     def _interrupt(self, leader: int) -> None:
         if self.faults.change and leader in self.hosts:  # else it is over, or has left meanwhile
@@ -185,14 +185,7 @@ class World:
 
     @property
     def leader(self) -> int | None:
-        leaders = [
-            (host.life.node.epoch, number)
-            for number, host in self.hosts.items()
-            if host.life is not None
-            and host.life.node.established
-            and host.life.node.leader == number
-        ]
-        return max(leaders)[1] if leaders else None
+        return leader_among(host.life for host in self.hosts.values() if host.life is not None)
 
     def calm(self) -> None:
         self.faults = Faults()

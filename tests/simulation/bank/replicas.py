@@ -157,12 +157,14 @@ def a_watch_event_is_dropped(patch: pytest.MonkeyPatch) -> None:
 def watches_set_again_from_now_on(patch: pytest.MonkeyPatch) -> None:
     """setWatches compares with the replica's own zxid, not with the one that the client names."""
 
-    def requests(pipe: ClientPipe, data: bytes) -> bytes:
-        if len(data) > 20 and unpack_from(">i", data, 8)[0] == OpCode.SET_WATCHES:
-            return data[:12] + pipe.life.clients.machine.zxid.to_bytes(8) + data[20:]
-        return data
+    kept = ClientPipe.receive
 
-    patch.setattr(ClientPipe, "requests", requests)
+    def receive(pipe: ClientPipe, data: bytes) -> None:
+        if len(data) > 20 and unpack_from(">i", data, 8)[0] == OpCode.SET_WATCHES:
+            data = data[:12] + pipe.process.clients.machine.zxid.to_bytes(8) + data[20:]
+        kept(pipe, data)
+
+    patch.setattr(ClientPipe, "receive", receive)
 
 
 def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:

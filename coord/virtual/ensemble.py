@@ -1,0 +1,242 @@
+"""A whole ensemble on a `VirtualNetwork`, with disks that lose nothing.
+
+No log is trimmed and no tree is flushed. A restarted replica applies its log from the beginning,
+and no replica ever needs a snapshot.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+import attrs
+
+from coord.consensus.effects import Persist
+from coord.consensus.log import ORIGIN
+from coord.consensus.settings import NodeSettings
+from coord.replica.driver import RecoveredState, ReplicaSettings
+from coord.replica.transfers import SnapshotSink
+from coord.state.dict_store import DictStore
+from coord.virtual.disk import MemoryDisk
+from coord.virtual.network import Pipe, VirtualNetwork
+from coord.virtual.process import Draw, LinkEnd, VirtualProcess, leader_among
+
+TICK_MS: Final = 2000
+"""The default of a real ensemble: sessions last 4 to 40 s, leases 1 s."""
+GATHER_MS: Final = 1
+"""While a leader gathers writes, its next round comes after this time."""
+REDIAL_MS: Final = 100
+"""After a link was closed by one of its ends."""
+EPOCH_MS: Final = 1_767_225_600_000
+"""The time of day when the timeline shows 0: the first day of 2026."""
+
+
+class NoSnapshots:
+    """The `SnapshotStore` of a replica that neither sends nor receives any."""
+
+    applied_bytes = 0
+
+    def export(self, least_index: int) -> None:
+        """Offer nothing."""
+
+    def receive(self) -> SnapshotSink:
+        """Fail: every log is whole, so no snapshot can come."""
+        raise NotImplementedError
+
+    def discard(self, name: str) -> None:
+        """Do nothing."""
+
+
+class MemoryProcess(VirtualProcess):
+    """A replica of a `MemoryEnsemble`."""
+
+    def __init__(self, ensemble: "MemoryEnsemble", number: int) -> None:
+        self.is_up = True
+        self.is_paused = self.is_due = self._is_writing = False
+        self.flushes = 0
+        """Of its disk, where they take time."""
+        self.disk = disk = ensemble.disks[number]
+        self._ensemble = ensemble
+        self._timeline = ensemble.network.timeline
+        self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self._unwritten: list[Persist] = []
+        disk.start += 1
+        node = attrs.evolve(ensemble.settings, id=number, disk_id=disk.disk_id)
+        recovered = RecoveredState(
+            start=disk.start,
+            log=disk,
+            hard=disk.hard,
+            store=DictStore(),
+            applied=ORIGIN,
+            configuration=b"",
+        )
+        settings = ReplicaSettings(node=node, tick_ms=TICK_MS)
+        super().__init__(settings, recovered, NoSnapshots(), ensemble.draw)
+        self._keep_ticking()
+
+    @property
+    def serves(self) -> bool:
+        """Whether this replica takes clients now."""
+        return not self.is_paused and self.clients.lease.holds(self.now_ms())
+
+    def now_ms(self) -> int:
+        """Read the timeline."""
+        return self._timeline.now_ms
+
+    def wall_ms(self) -> int:
+        """Return the milliseconds since 1970."""
+        return EPOCH_MS + self.now_ms()
+
+    def warn(self, line: str) -> None:
+        """Hand a warning to the ensemble."""
+        self._ensemble.warn(self.id, line)
+
+    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
+        """Queue a call for the next round."""
+        if self.is_up:
+            self._inbox.append((handler, arguments))
+            self._wake()
+
+    def resume(self) -> None:
+        """Go on after a pause."""
+        self.is_paused = False
+        self._wake()
+
+    def round(self) -> None:
+        """Handle the queued calls, and all that follows from them."""
+        self.is_due = False
+        if not self.is_up or self.is_paused:
+            return
+        inbox, self._inbox = self._inbox, []
+        self._unwritten += self.replica.round(self.now_ms(), inbox)
+        self._write()
+        self.flush_connections()
+        if self.replica.awaits_more_writes:
+            self._timeline.after_ms(GATHER_MS, self._wake)
+        if self.replica.can_go_on:
+            self._wake()
+
+    def _keep_ticking(self) -> None:
+        if self.is_up:
+            self._wake()
+            self._timeline.after_ms(self.replica.tick_every_ms, self._keep_ticking)
+
+    def _wake(self) -> None:
+        if self.is_up and not self.is_paused and not self.is_due:
+            self.is_due = True
+            self._ensemble.schedule_round(self)
+
+    def _write(self) -> None:
+        """One flush makes durable all that has come together during the flush before."""
+        while self._unwritten and not self._is_writing:
+            persists, self._unwritten = self._unwritten, []
+            duration = self._ensemble.flush_duration()
+            if duration is None:
+                stored = self.replica.stored, (self._store(persists),)
+                self._unwritten += self.replica.round(self.now_ms(), [stored])
+            else:
+                self._is_writing = True
+                self._timeline.after(duration, self._flushed, persists)
+
+    def _flushed(self, persists: list[Persist]) -> None:
+        self._is_writing = False
+        self.flushes += 1
+        if self.is_up:
+            self.input(self.replica.stored, self._store(persists))
+
+    def _store(self, persists: list[Persist]) -> int:
+        for persist in persists:
+            self.disk.store(persist)
+        return persists[-1].number
+
+
+class PipedLinkEnd(LinkEnd):
+    """An end of a link whose frames go through a `Pipe`."""
+
+    def __init__(self, ensemble: "MemoryEnsemble", process: MemoryProcess, peer: int) -> None:
+        super().__init__(process, peer)
+        self.pipe: Pipe
+        """Leads to the other end."""
+        self._ensemble = ensemble
+
+    def send(self, frame: bytes) -> None:
+        """Send one frame."""
+        if self.is_open:
+            self.pipe.send(frame)
+
+    def close(self) -> None:
+        """Close the link behind the frames that were sent."""
+        self.is_closing = True
+        if self.is_open:
+            self.pipe.send(None)
+            self.deliver(None)
+
+    def deliver(self, frame: bytes | None) -> None:
+        """Take a frame from the other end; None: the link has ended."""
+        if not self.is_open:
+            return
+        if frame is None:
+            self.ended()
+            self._ensemble.network.timeline.after_ms(REDIAL_MS, self._ensemble.dial)
+        else:
+            self.arrived([frame])
+
+
+class MemoryEnsemble:
+    """The disks of all replicas, the processes that run, and the links between them."""
+
+    def __init__(
+        self, network: VirtualNetwork, settings: NodeSettings, disk_ids: Iterable[int], draw: Draw
+    ) -> None:
+        """The replicas are numbered from 1. Each starts with `settings`, under its own ids."""
+        self.network = network
+        self.settings = settings
+        self.draw = draw
+        self.disks = {number: MemoryDisk(each) for number, each in enumerate(disk_ids, 1)}
+        self.running: dict[int, MemoryProcess] = {}
+        self._ends: dict[tuple[int, int], PipedLinkEnd] = {}
+        """By the replica that has the end, and its peer."""
+
+    def schedule_round(self, process: MemoryProcess) -> None:
+        """Run a round of a process after the events that are due now."""
+        self.network.timeline.after(0, process.round)
+
+    def flush_duration(self) -> float | None:
+        """Return how long the next flush takes; None: it is over within the round."""
+        return None
+
+    def warn(self, number: int, line: str) -> None:
+        """Take a replica's warning."""
+        self.network.trace("replica", number, "warns:", line)
+
+    @property
+    def leader(self) -> int | None:
+        """The established leader, unless it is paused."""
+        return leader_among(each for each in self.running.values() if not each.is_paused)
+
+    def start(self, number: int) -> None:
+        """Start a replica from its disk. Call `dial` afterwards."""
+        self.running[number] = MemoryProcess(self, number)
+
+    def stop(self, number: int) -> None:
+        """End a replica as SIGKILL does; its peers see their links close."""
+        self.running.pop(number).is_up = False
+        for (owner, _peer), end in self._ends.items():
+            if owner == number and end.is_open:
+                end.is_open = False
+                end.pipe.send(None)
+
+    def dial(self) -> None:
+        """Link all pairs of running replicas that reach each other and have no link."""
+        for high in sorted(self.running):
+            for low in sorted(self.running):
+                ends = self._ends.get((high, low)), self._ends.get((low, high))
+                is_linked = any(end is not None and end.is_open for end in ends)
+                if low < high and not is_linked and self.network.reaches(high, low):
+                    self._link(high, low)
+
+    def _link(self, dialer: int, target: int) -> None:
+        here = self._ends[dialer, target] = PipedLinkEnd(self, self.running[dialer], target)
+        there = self._ends[target, dialer] = PipedLinkEnd(self, self.running[target], dialer)
+        here.pipe = Pipe(self.network, dialer, target, there.deliver)
+        there.pipe = Pipe(self.network, target, dialer, here.deliver)
+        here.opened(is_dialer=True)
+        there.opened(is_dialer=False)

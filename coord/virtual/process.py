@@ -1,0 +1,217 @@
+"""The process of a real replica in a virtual world, with its ends of links and connections."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from coord.replica.connections import Connection
+from coord.replica.driver import RecoveredState, ReplicaSettings
+from coord.replica.links import Link
+from coord.replica.replica import Replica
+from coord.replica.transfers import SnapshotStore
+from coord.state.store import Store
+
+Draw = Callable[[int, int], int]
+"""Returns a random number of a range, both ends included."""
+
+
+class VirtualProcess(ABC):
+    """One life of a replica, and its `Driver`. A subclass runs the rounds and writes the disk."""
+
+    backups = None
+
+    def __init__(
+        self,
+        settings: ReplicaSettings,
+        recovered: RecoveredState,
+        snapshots: SnapshotStore,
+        draw: Draw,
+    ) -> None:
+        self.id = settings.node.id
+        self.connections: dict[Any, ConnectionEnd] = {}
+        """The open connections of clients, by their keys."""
+        self.woken: set[Any] = set()
+        """The keys of connections that have something to send, to resume or to close."""
+        self.replica = Replica(settings, recovered, snapshots, self, draw)
+        self.clients, self.node = self.replica.clients, self.replica.node
+
+    @abstractmethod
+    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
+        """Queue a call for the next round."""
+
+    @abstractmethod
+    def now_ms(self) -> int:
+        """Read the monotonic clock."""
+
+    @abstractmethod
+    def wall_ms(self) -> int:
+        """Return the milliseconds since 1970."""
+
+    @abstractmethod
+    def warn(self, line: str) -> None:
+        """Log a warning."""
+
+    def complain(self, line: str) -> None:
+        """Log a warning, also when it repeats."""
+        self.warn(line)
+
+    def send(self) -> None:  # noqa: B027 - most worlds send at once
+        """Send all output now."""
+
+    def applied(self, index: int, size: int) -> None:  # noqa: B027 - most worlds flush no tree
+        """Note that an entry was applied."""
+
+    def install(self) -> Store:
+        """Open a received tree; only a world with snapshots can."""
+        raise NotImplementedError
+
+    def name_tree(self, name: str) -> None:
+        """Name a received tree; only a world with snapshots can."""
+        raise NotImplementedError
+
+    def answer_command(self, word: str) -> bytes:  # noqa: ARG002 - part of a protocol
+        """Answer a four-letter word with nothing."""
+        return b""
+
+    def flush_connections(self) -> None:
+        """Flush the woken connections, sorted: the replica wakes them in the order of a set."""
+        while self.woken:
+            woken, self.woken = sorted(self.woken), set()
+            for key in woken:
+                if key in self.connections:
+                    self.connections[key].flush()
+
+
+def leader_among(processes: Iterable[VirtualProcess]) -> int | None:
+    """Return the id of the established leader with the latest epoch."""
+    leaders = [
+        (each.node.epoch, each.id)
+        for each in processes
+        if each.node.established and each.node.leader == each.id
+    ]
+    return max(leaders)[1] if leaders else None
+
+
+class LinkEnd(ABC):
+    """A replica's end of a link; a `LinkTransport`. A subclass carries the frames."""
+
+    unsent_bytes = 0
+
+    def __init__(self, process: VirtualProcess, peer: int) -> None:
+        self.process = process
+        self.peer = peer
+        self.address = f"replica {peer}"
+        self.link: Link
+        """Set in the round that opens the link."""
+        self.is_open = True
+        self.is_closing = False
+        """The replica has closed this end."""
+
+    @abstractmethod
+    def send(self, frame: bytes) -> None:
+        """Send one frame."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Close the link behind the frames that were sent."""
+
+    def vouches_for(self, peer: int, /) -> bool:  # noqa: ARG002 - part of a protocol
+        """Accept every peer: there are no certificates."""
+        return True
+
+    def opened(self, *, is_dialer: bool) -> None:
+        """Hand the new link to the replica."""
+        self.process.input(self._open, is_dialer)
+
+    def arrived(self, frames: list[bytes]) -> None:
+        """Hand frames to the replica."""
+        self.process.input(self._receive, frames)
+
+    def ended(self) -> None:
+        """Tell the replica, once, that the link is gone."""
+        if self.is_open:
+            self.is_open = False
+            self.process.input(self._unlink)
+
+    def _open(self, is_dialer: bool) -> None:  # noqa: FBT001 - queued with its arguments
+        links = self.process.replica.links
+        self.link = links.dialed(self, self.peer) if is_dialer else links.accepted(self)
+
+    def _receive(self, frames: list[bytes]) -> None:
+        for frame in frames:
+            if not self.is_closing:
+                self.process.replica.received(self.link, frame)
+
+    def _unlink(self) -> None:
+        self.process.replica.unlinked(self.link)
+
+
+class ConnectionEnd(ABC):
+    """A replica's end of a client's connection; a `Transport`. Its methods run within rounds."""
+
+    is_secure = False
+
+    def __init__(self, process: VirtualProcess, key: Any, address: str) -> None:
+        """`key` orders the connections of one process; `address` is the client's."""
+        self.process = process
+        self.key = key
+        self.address = address
+        self.connection: Connection | None = None
+        """Set from `accept` until `close`."""
+        self._held: list[bytes] = []
+        """Data that came while the replica did not read from this client."""
+
+    @abstractmethod
+    def _send_down(self, frames: list[bytes]) -> None:
+        """Carry frames to the client."""
+
+    def _hang_up(self) -> None:
+        """Close because the replica wants to; a subclass also tells the client."""
+        self.close()
+
+    def accept(self) -> None:
+        """Hand the new connection to the replica."""
+        self.process.connections[self.key] = self
+        self.connection = self.process.clients.opened(self, self.address)
+
+    def receive(self, data: bytes) -> None:
+        """Hand the client's data to the replica, or hold them while it does not read."""
+        connection = self.connection
+        if connection is None:
+            return
+        if connection.paused:
+            self._held.append(data)
+            return
+        self.process.clients.received(connection, data)
+        if connection.paused:
+            self.wake()
+
+    def close(self) -> None:
+        """Tell the replica, once, that the connection is gone."""
+        connection, self.connection = self.connection, None
+        self.process.connections.pop(self.key, None)
+        if connection is not None:
+            self.process.clients.closed(connection)
+
+    def wake(self) -> None:
+        """Ask for a flush at the end of the round."""
+        self.process.woken.add(self.key)
+
+    def unread_bytes(self) -> int:
+        """Return how much is held."""
+        return sum(map(len, self._held))
+
+    def flush(self) -> None:
+        """Send the output, close if the replica asked for that, and resume reading."""
+        connection = self.connection
+        if connection is None:
+            return
+        if not connection.cut:
+            frames = connection.take_output()
+            connection.sent(0)
+            if frames:
+                self._send_down(frames)
+        if connection.cut or (connection.close_when_sent and not connection.held):
+            self._hang_up()
+        while self._held and not connection.paused and not connection.closed:
+            self.process.clients.received(connection, self._held.pop(0))
