@@ -1,9 +1,9 @@
-'''The test kit: an ensemble of coord in memory, for the tests of whatever uses `client`.
+'''The test kit: an ensemble of coord in memory, for testing programs that use `client`.
 
 It runs the real replicas (consensus, state, operations, sessions) and the real client, without
-sockets, files, threads or other processes, on Trio's clock. With the autojump clock, time passes
-when everybody waits: a session that expires after 30 s takes some milliseconds. With one seed,
-every run is the same; another seed makes other elections, delays and orders of tasks.
+sockets, files, threads or other processes, on Trio's clock. The autojump clock skips the time in
+which all tasks wait: a session of 30 s expires within milliseconds. One seed always gives the same
+run; another seed gives other elections, delays and orders of tasks.
 
     import pytest
     import trio
@@ -32,25 +32,24 @@ every run is the same; another seed makes other elections, delays and orders of 
             servers.heal(mine)
             await mine.sync()
 
-The verbs are methods of `Ensemble`:
+A test controls the ensemble through the methods of `Ensemble`:
 
-    connect                           a client that they can name
+    connect                           a client that the other methods can name
     expire                            its session ends at the servers
     partition, cut, heal              who reaches whom
     disconnect                        connections break
     drop_next_reply, drop_next_request, ignore_next_request, refuse_next
-                                      what becomes of a request
+                                      faults of single requests
     pause, resume, stop, start, restart
-                                      what becomes of a replica
-    leader, elected, requests         what to look at
+                                      faults of replicas
+    leader, elected, requests         the state of the ensemble
 
 Without pytest: `trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))`, and in `main`
 `async with client.testing.ensemble() as servers`. A program under test that hangs lets the clock
 run for ever: give every test a `trio.fail_after`, as the fixture does.
 
-The replicas keep the times of real ones (a session lasts 4 to 40 s, a leader is missed after about
-a second), so what a test says of seconds is what happens in life. What the kit has not: disks that
-lose what they stored, snapshots, TLS, four-letter words.
+The replicas use realistic timeouts: a session lasts 4 to 40 s, and a lost leader is noticed after
+about 1 s. The kit has no disks that lose data, no snapshots, no TLS and no four-letter words.
 '''
 
 from coord.client.testing.servers import Ensemble, ensemble

@@ -1,8 +1,7 @@
-"""One seed in place of chance.
+"""Seeds every source of randomness in a test.
 
-Three things are left to chance in a Trio program that uses `client`: which of the tasks that can
-run runs first (Trio draws it), the order in which clients try servers and how long they pause (the
-`random` module), and what happens in the ensemble itself. Here one seed decides all three.
+A Trio program that uses `client` has three: Trio's choice of the next task; the `random` module, by
+which clients order the servers and draw their pauses; and the ensemble itself.
 """
 
 import random
@@ -14,9 +13,9 @@ from trio._core import _run as trio_run
 
 @contextmanager
 def decided_by(seed: int) -> Iterator[random.Random]:
-    """Let a seed decide while a block runs; yields what the ensemble draws from.
+    """Seed all three while a block runs, and yield the ensemble's generator.
 
-    What `random` and Trio's scheduler would have drawn is put back at the end.
+    The states of `random` and of Trio's scheduler are restored at the end.
     """
     scheduler: random.Random = trio_run._r  # noqa: SLF001 - Trio has no public way to its dice
     states = random.getstate(), scheduler.getstate()
@@ -33,5 +32,5 @@ def decided_by(seed: int) -> Iterator[random.Random]:
 
 
 def _let_trio_sort_tasks(*, wanted: bool) -> None:
-    """Without it, the order of tasks depends on their addresses in memory."""
+    """Without sorting, the order of tasks depends on their addresses in memory."""
     vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = wanted

@@ -149,8 +149,8 @@ class KitConnection(ConnectionEnd):
                 self._doomed[xid] = mishap
             else:
                 self._network.loop.pump()  # earlier requests are carried out first
-                mishap.happen()
-        if mishap is None or mishap.kind in ("drop reply", "before"):
+                mishap.happened.set()
+        if mishap is None or mishap.kind == "drop reply":
             self.process.input(self.receive, encode_frame(frame))
         elif mishap.kind == "drop request":
             self.break_off()
@@ -169,8 +169,7 @@ class KitConnection(ConnectionEnd):
         for frame in FrameBuffer(ANY_LENGTH).feed(data):
             mishap = self._doomed.get(int.from_bytes(frame[:4], signed=True))
             if mishap is not None:
-                # After the round, because the callback may call the replica.
-                self._network.loop.after(0, mishap.happen)
+                mishap.happened.set()
                 self._hang_up()
                 return
             self._down.send(encode_frame(frame))

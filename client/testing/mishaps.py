@@ -1,6 +1,5 @@
-"""What happens to single requests of a client on their way, when a test wants it to."""
+"""Faults that a test plans for single requests."""
 
-from collections.abc import Callable
 from typing import Literal
 
 import attrs
@@ -8,7 +7,8 @@ import trio
 
 from coord.wire.numbers import OpCode
 
-Kind = Literal["before", "drop reply", "drop request", "ignore", "refuse"]
+Kind = Literal["drop reply", "drop request", "ignore", "refuse"]
+"""Dropping a reply or a request breaks the connection; the other two leave it open."""
 
 UNASKED = frozenset(
     {
@@ -22,59 +22,24 @@ UNASKED = frozenset(
         OpCode.REMOVE_WATCHES,
     }
 )
-"""What a client sends by itself: a mishap meets it only when it names it."""
+"""Requests that a client sends by itself. Only a mishap that names their op code meets them."""
 
 
-@attrs.define(eq=False)
+@attrs.frozen(eq=False)
 class Mishap:
-    """Something that will happen to one request."""
+    """A fault that waits for the next matching request."""
 
     kind: Kind
-    """`before`: nothing but `then`. The connection breaks when a reply or a request is dropped, and
-    stays when one is ignored."""
     dialer: object | None
-    """To whose request; None: to anybody's."""
+    """The client whose request it waits for; None: any client."""
     opcode: OpCode | None
-    """To the next one of this kind; None: to the next one of any that a user asks for."""
+    """None: any request but those in `UNASKED`."""
     error: int = 0
-    """What `refuse` answers."""
-    then: Callable[[], None] | None = None
-    """Called when it happens: before a request is carried out (or lost), or after its reply is."""
+    """The error code with which `refuse` answers."""
     happened: trio.Event = attrs.field(factory=trio.Event)
-    """Set when it has happened."""
 
     def meets(self, dialer: object, opcode: int) -> bool:
-        """Whether it happens to this request."""
+        """Whether this request matches."""
         if self.dialer is not None and self.dialer is not dialer:
             return False
         return opcode not in UNASKED if self.opcode is None else opcode == self.opcode
-
-    def happen(self) -> None:
-        """It has happened."""
-        self.happened.set()
-        if self.then is not None:
-            self.then()
-
-
-class Mishaps:
-    """Those that will happen, in the order in which they were asked for."""
-
-    def __init__(self) -> None:
-        self._waiting: list[Mishap] = []
-
-    def add(self, mishap: Mishap) -> trio.Event:
-        """Let one happen; the event is set when it has."""
-        self._waiting.append(mishap)
-        return mishap.happened
-
-    def take(self, dialer: object, opcode: int) -> Mishap | None:
-        """Return what happens to a request."""
-        for mishap in self._waiting:
-            if mishap.meets(dialer, opcode):
-                self._waiting.remove(mishap)
-                return mishap
-        return None
-
-    def forget(self) -> None:
-        """Take back all that have not happened."""
-        self._waiting.clear()

@@ -46,11 +46,11 @@ import trio.testing
 from coord.client.testing.servers import Ensemble, ensemble
 
 PATIENCE_SECONDS = 300.0
-"""On the clock that jumps: a test that waits for what never comes fails soon."""
+"""On the autojump clock, so a test that hangs fails within moments."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Part of pytest."""
+    """Add `--ensemble-seed`."""
     parser.addoption(
         "--ensemble-seed",
         type=int,
@@ -60,12 +60,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Part of pytest."""
+    """Register the marker `asyncio`."""
     config.addinivalue_line("markers", "asyncio: a test for asyncio, where others are for Trio")
 
 
 def pytest_report_header(config: pytest.Config) -> str:
-    """Part of pytest."""
+    """Show the seed."""
     return f"ensemble seed: {config.getoption('--ensemble-seed')}"
 
 
@@ -77,7 +77,7 @@ def _is_for_trio(item: pytest.Item) -> bool:
 
 
 def _plugin_for(item: pytest.Item) -> str:
-    """Return which other plugin runs an async test where it is installed."""
+    """Return the name of the plugin that runs this async test, if it is installed."""
     if "anyio_backend" in getattr(item, "fixturenames", ()):
         return "anyio"
     return "trio" if _is_for_trio(item) else "asyncio"
@@ -85,7 +85,7 @@ def _plugin_for(item: pytest.Item) -> str:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Part of pytest: leave tests to pytest-trio, whatever its `trio_mode`."""
+    """Hand the tests for Trio to pytest-trio, whatever its `trio_mode`."""
     if config.pluginmanager.hasplugin("trio"):
         for item in items:
             if "servers" in getattr(item, "fixturenames", ()) and _plugin_for(item) == "trio":
@@ -94,7 +94,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
-    """Part of pytest: run a test on the autojump clock that one of its fixtures has asked for."""
+    """Run a test on the autojump clock that one of its fixtures has asked for."""
     own: trio.testing.MockClock | None = getattr(item, "funcargs", {}).get("autojump_clock")
     marker = item.get_closest_marker("trio")
     if own is not None and marker is not None:
@@ -116,7 +116,7 @@ def _run_on(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Part of pytest: run what is for a plugin that is not installed."""
+    """Run an async test whose own plugin is not installed."""
     test, given = pyfuncitem.obj, pyfuncitem.funcargs
     if not iscoroutinefunction(test) or "servers" not in given:
         return None
@@ -137,7 +137,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 @contextlib.asynccontextmanager
 async def in_memory(config: pytest.Config, path: str = "a test") -> AsyncIterator[Ensemble]:
-    """Run three replicas, for as long as a test in that file may take."""
+    """Run three replicas; raise TooSlowError if the test in `path` outlasts PATIENCE_SECONDS."""
     place = path
     with trio.move_on_after(PATIENCE_SECONDS) as scope:
         async with ensemble(seed=config.getoption("--ensemble-seed")) as servers:
@@ -152,7 +152,7 @@ async def in_memory(config: pytest.Config, path: str = "a test") -> AsyncIterato
 
 
 def _place(error: BaseException, path: str) -> str:
-    """Return the last line of that file which the error has passed; pytest-trio shows us none."""
+    """Return the innermost line of that file in the traceback; under pytest-trio there is none."""
     lines = [
         f":{frame.lineno}"
         for frame in traceback.extract_tb(error.__traceback__)
@@ -163,7 +163,7 @@ def _place(error: BaseException, path: str) -> str:
 
 @pytest.fixture
 def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """Three replicas in memory, for the kind of program that the test is for."""
+    """Three replicas in memory, in the flavour of the test."""
     if "anyio_backend" in request.fixturenames:  # an autouse fixture may come before it
         request.node.funcargs["anyio_backend"] = request.getfixturevalue("anyio_backend")
     if not _is_for_trio(request.node):
@@ -180,7 +180,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
             request.node.funcargs.setdefault("autojump_clock", clock)
         yield request.getfixturevalue("servers_for_trio")
     else:
-        yield None  # they come when Trio runs
+        yield None  # `pytest_pyfunc_call` starts them inside Trio
 
 
 @pytest.fixture

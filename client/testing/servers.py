@@ -1,4 +1,4 @@
-"""An ensemble in memory, and the verbs by which a test tells it what to do."""
+"""An ensemble in memory, and the methods by which a test injects faults."""
 
 import random
 from collections import Counter
@@ -21,7 +21,7 @@ from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import Dialer, KitConnection
 from coord.client.testing.loop import Loop, LoopEnsemble, LoopNetwork
-from coord.client.testing.mishaps import Kind, Mishap, Mishaps
+from coord.client.testing.mishaps import Kind, Mishap
 from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -45,7 +45,7 @@ class Ensemble:
             async with servers.connect() as zk:
                 await servers.expire(zk)
 
-    A verb takes replicas by their ids, which count from 1, and clients as `connect` gave them.
+    Methods take replicas by their ids, which count from 1, and clients as `connect` returned them.
     """
 
     def __init__(self, replicas: int, chance: random.Random, latency: float, quorums: str) -> None:
@@ -60,7 +60,7 @@ class Ensemble:
             FORMAT_LEVEL, chance.randbytes(32), chance.randbytes(16), None, ttl_nodes=True
         )
         self.requests: Counter[int] = Counter()
-        """How often clients have asked for what, by OpCode; CREATE_SESSION counts greetings."""
+        """The number of requests received, by OpCode; CREATE_SESSION counts handshakes."""
         self._loop = Loop()
         self.network = LoopNetwork(self._loop, chance, latency)
         node = NodeSettings(
@@ -74,7 +74,7 @@ class Ensemble:
         )
         disk_ids = [chance.randrange(1, 1 << 62) for _ in ids]
         self._world = LoopEnsemble(self.network, node, disk_ids, chance.randint)
-        self._mishaps = Mishaps()
+        self._mishaps: list[Mishap] = []
         self._dialers: dict[Client, Dialer] = {}
         self._dialers_made = 0
 
@@ -82,7 +82,7 @@ class Ensemble:
 
     @property
     def hosts(self) -> str:
-        """All replicas, as a connection string; for `connect` with `open_stream` of this object."""
+        """A connection string with all replicas, for use together with `open_stream`."""
         return ",".join(f"replica:{number}" for number in self._world.disks)
 
     @scope
@@ -93,13 +93,13 @@ class Ensemble:
         config: ClientConfig | None = None,
         **options: Unpack[ConnectOptions],
     ) -> AsyncIterator[Client]:
-        """Keep a session of a client with these replicas, or with all, while a block runs.
+        """Connect a client to these replicas, by default to all, while a block runs.
 
             async with servers.connect(session_timeout=30) as zk: ...
 
-        chroot: what stands before every path of the client.
-        config: settings of a program, which go to these replicas instead of its own hosts.
-        options: of `client.connect`. Raises what that raises.
+        chroot: the prefix of all paths of this client.
+        config: a program's settings; its hosts are replaced by these replicas.
+        options: those of `client.connect`, whose errors it raises, too.
         """
         hosts: str | ClientConfig
         hosts = (",".join(f"replica:{number}" for number in replicas) or self.hosts) + chroot
@@ -119,13 +119,13 @@ class Ensemble:
                 del self._dialers[zk]
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
-        """Take the place of `trio.open_tcp_stream`, for clients that are made elsewhere.
+        """Replace `trio.open_tcp_stream` for a client that the code under test creates.
 
             here = {"open_stream": servers.open_stream, "clock": trio.current_time}
             async with client.connect(servers.hosts, **here) as zk:
                 await zk.sync()
 
-        Such clients cannot be named in verbs. Raises OSError when the replica does not run.
+        Other methods cannot name such a client. Raises OSError if the replica is down.
 
         host: a replica, as `hosts` names it.
         port: any.
@@ -137,7 +137,7 @@ class Ensemble:
         return Dialer(self, self._dialers_made)
 
     async def running(self, dialer: Dialer, replica: int) -> MemoryProcess | None:
-        """Wait until a client reaches a replica; return its process, None when it does not run.
+        """Wait until a client reaches a replica; return its process, or None if it is down.
 
         For the client's own use.
         """
@@ -145,9 +145,12 @@ class Ensemble:
         return self._world.running.get(replica)
 
     def meet(self, dialer: Dialer, opcode: int) -> Mishap | None:
-        """Return what happens to a request that has arrived. For the client's own use."""
+        """Count a request, and return its mishap, if any. For the client's own use."""
         self.requests[opcode] += 1
-        return self._mishaps.take(dialer, opcode)
+        mishap = next((each for each in self._mishaps if each.meets(dialer, opcode)), None)
+        if mishap is not None:
+            self._mishaps.remove(mishap)
+        return mishap
 
     # ---------------------------------------------------------------------------------- replicas
 
@@ -158,25 +161,25 @@ class Ensemble:
 
     @property
     def leader(self) -> int | None:
-        """The replica that leads; None while there is none, or none that runs."""
+        """The id of the leader; None while there is none, or it is paused."""
         return self._world.leader
 
     async def elected(self) -> int:
         """Wait until there is a leader that can commit; return its id."""
-        await self._loop.until(lambda: self._commanding is not None)
-        commanding = self._commanding
-        assert commanding is not None
-        return commanding.id
+        await self._loop.until(lambda: self._serving_leader is not None)
+        leader = self._serving_leader
+        assert leader is not None
+        return leader.id
 
     @property
-    def _commanding(self) -> MemoryProcess | None:
-        """The leader, while a quorum has lately answered it."""
+    def _serving_leader(self) -> MemoryProcess | None:
+        """The leader, if its lease holds."""
         leader = self.leader
         process = None if leader is None else self._world.running[leader]
         return process if process is not None and process.serves else None
 
     def pause(self, replica: int) -> None:
-        """Stop a replica as SIGSTOP does: its connections stay, and what comes waits.
+        """Pause a replica as SIGSTOP does: its connections stay open, and messages queue up.
 
         servers.pause(1)
         servers.resume(1)
@@ -190,13 +193,13 @@ class Ensemble:
         self._running(replica).resume()
 
     def stop(self, replica: int) -> None:
-        """End a replica as SIGKILL does: its connections break, and nobody can dial it."""
+        """End a replica as SIGKILL does: its connections break, and new ones are refused."""
         self._break_connections(self._running(replica))
         self._world.stop(replica)
         self.network.trace("stop", replica)
 
     def start(self, replica: int) -> None:
-        """Start a replica that was stopped, with what is on its disk.
+        """Start a stopped replica from its disk.
 
         servers.stop(leader := servers.leader)
         print("leads now:", await servers.elected(), "of", servers.replicas)
@@ -225,7 +228,7 @@ class Ensemble:
     # ---------------------------------------------------------------------------------- sessions
 
     async def expire(self, session: Client | int) -> None:
-        """Let the session of a client, or of this id, expire now; return once it is over.
+        """Expire the session of a client, or the one with this id; return when it has ended.
 
             await servers.expire(zk)
             await zk.sync()  # in a new session
@@ -245,7 +248,7 @@ class Ensemble:
 
     def _is_over(self, session_id: int, attachment: int) -> bool:
         """Whether a session has ended, or was attached anew."""
-        leader = self._commanding
+        leader = self._serving_leader
         if leader is None:
             return False
         known = leader.replica.machine.session(session_id)
@@ -254,19 +257,19 @@ class Ensemble:
     # ----------------------------------------------------------------------------------- network
 
     def partition(self, *side: Client | int) -> None:
-        """Part these replicas and clients from all others, present and future.
+        """Partition these replicas and clients from all others, including future clients.
 
             servers.partition(zk)  # a client that reaches nobody
             servers.partition(servers.leader, zk)  # a leader without followers, and its client
 
-        Connections do not break: what is sent waits, as with TCP, until `heal`.
+        Connections do not break. As with TCP, data wait until `heal`.
 
         side: replicas and clients; all others are the other side.
         """
         self.network.part(self._parties(side))
 
     def cut(self, one: Client | int, *others: Client | int) -> None:
-        """Let one not reach the others, nor these it; else as `partition`.
+        """Cut `one` off from `others` in both directions; data wait as in `partition`.
 
         servers.cut(zk, 1, 2)
         await zk.sync()  # over replica 3
@@ -275,20 +278,20 @@ class Ensemble:
             self.network.cut(self._party(one), self._party(other))
 
     def heal(self, *parties: Client | int) -> None:
-        """End all partitions and cuts in which one of these was named; without any: all.
+        """Undo the partitions and cuts that name one of these parties.
 
             servers.partition(zk, servers.leader)
             servers.heal(zk)
             servers.disconnect(zk)
             await zk.sync()  # on a new connection
 
-        parties: who reaches everybody again; none: all do.
+        parties: replicas and clients; without any, all partitions and cuts are undone.
         """
         self.network.heal(self._parties(parties))
         self._world.dial()
 
     def disconnect(self, zk: Client | None = None) -> None:
-        """Break the connection of a client, or all; whoever wants to connects again at once.
+        """Break the connection of a client, by default of all. They may reconnect at once.
 
         zk: the client.
         """
@@ -320,14 +323,14 @@ class Ensemble:
     # ---------------------------------------------------------------------------------- requests
 
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
-        """Carry out a client's next request, or anybody's; lose the reply with the connection.
+        """Carry out the next request, then break the connection before the reply is sent.
 
             dropped = servers.drop_next_reply(zk, OpCode.CREATE2)
-            await zk.create("/me", ephemeral=True)  # it is found to be there
+            await zk.create("/me", ephemeral=True)  # the client finds the znode afterwards
             assert dropped.is_set()
 
-        opcode: which request; None: any but those that a client sends by itself, as pings.
-        Returns an event that is set when it has happened.
+        opcode: which kind of request; None: any but pings and others that a client sends itself.
+        Returns an event that is set when the fault has happened.
 
         zk: the client.
         """
@@ -336,11 +339,11 @@ class Ensemble:
     def drop_next_request(
         self, zk: Client | None = None, opcode: OpCode | None = None
     ) -> trio.Event:
-        """Lose the next request with the connection, before any replica sees it.
+        """Break the connection at the next request, before any replica sees the request.
 
             servers.drop_next_request(zk)
 
-        Else as `drop_next_reply`.
+        Otherwise like `drop_next_reply`.
 
         zk: the client.
         opcode: which kind of request, as OpCode.SET_DATA; None: any.
@@ -350,13 +353,13 @@ class Ensemble:
     def ignore_next_request(
         self, zk: Client | None = None, opcode: OpCode | None = None
     ) -> trio.Event:
-        """Neither carry out nor answer the next request; the connection stays.
+        """Neither carry out nor answer the next request; the connection stays open.
 
             servers.ignore_next_request(zk)
             with trio.move_on_after(1):
                 await zk.get("/a")
 
-        Else as `drop_next_reply`.
+        Otherwise like `drop_next_reply`.
 
         zk: the client.
         opcode: which kind of request, as OpCode.SET_DATA; None: any.
@@ -368,7 +371,7 @@ class Ensemble:
 
             servers.refuse_next(client.NoAuth.code)
 
-        Returns an event that is set when it has happened.
+        Returns an event that is set when the fault has happened.
 
         zk: the client.
         """
@@ -378,7 +381,8 @@ class Ensemble:
         self, kind: Kind, zk: Client | None, opcode: OpCode | None, error: int = 0
     ) -> trio.Event:
         dialer = None if zk is None else self._dialer(zk)
-        return self._mishaps.add(Mishap(kind, dialer, opcode, error))
+        self._mishaps.append(Mishap(kind, dialer, opcode, error))
+        return self._mishaps[-1].happened
 
     # ----------------------------------------------------------------------------------- its task
 
@@ -386,10 +390,10 @@ class Ensemble:
         self,
         task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Run until the scope is cancelled that this starts with. For the client's own use.
+        """Run the replicas until the scope in `task_status` is cancelled. For the client's own use.
 
-        A cancellation from outside reaches the clients first, which still have locks to release
-        and sessions to close.
+        The scope is shielded, so that cancelled clients can still release their locks and close
+        their sessions.
         """
         with trio.CancelScope(shield=True) as scope:
             task_status.started(scope)
@@ -404,17 +408,17 @@ async def ensemble(
 
         async with client.testing.ensemble(replicas=3) as servers: ...
 
-    It is made for Trio's autojump clock, on which nobody waits for time to pass.
+    It is made for Trio's autojump clock, which skips the time in which all tasks wait.
 
     replicas: how many; they are numbered from 1.
-    seed: decides all that is left to chance: the ensemble's own, that of the module `random`, and
-        which task Trio runs first. The same seed, the same run.
-    latency: how long a message takes between two replicas, or a replica and a client, in seconds;
-        each draws between none and twice of it. With 0, what is written is at once on all replicas
-        that are reached; else followers lag behind, and a read without sync may show it.
+    seed: seeds the ensemble, the module `random`, and Trio's choice of the next task. The same seed
+        gives the same run.
+    latency: the mean delay of a message in seconds; each is drawn between 0 and twice as much. With
+        0, a write is on all reachable replicas at once. Otherwise followers lag behind, and a read
+        without sync may be stale.
     quorums: which replicas elect and which replicate, in the text form of a quorum system.
 
-    Raises ValueError when the replicas or the quorums cannot be.
+    Raises ValueError if the number of replicas or the quorums are invalid.
     """
     if not 1 <= replicas <= REPLICAS_MAX:
         raise ValueError(f"an ensemble has 1 to {REPLICAS_MAX} replicas, not {replicas}")
@@ -441,4 +445,4 @@ async def ensemble(
             if not is_made_of(group, error):
                 raise
         if error is not None:
-            raise error  # as the body raised it: the nursery is nobody's business
+            raise error  # as the body raised it, without the nursery's group

@@ -109,7 +109,7 @@ class Locking(Program):
             user.line.after_reply = partial(self._check_proof, user, held, duration)
             user.line.after_reply()
             try:
-                if self.is_over or self.rng.random() < 0.85:
+                if self.is_over or self.rng.random() < 0.75:
                     await self._work_under(user, held)
                     await self._write(zk, held)
                 else:
@@ -120,10 +120,11 @@ class Locking(Program):
 
     async def _work_under(self, user, held) -> None:
         self._heeding.add(held.token)
-        if not self.is_over and self.rng.random() < 0.2:
-            user.line.lag(0.9)
+        seconds = 0 if self.is_over else self.rng.choice((0.02, 0.1, 0.8))
+        if seconds > 0.5:  # long enough for a renewal, whose reply then comes late
+            user.line.lag(seconds)
         try:
-            await user.flavour.sleep(0 if self.is_over else self.rng.choice((0.02, 0.1, 0.9)))
+            await user.flavour.sleep(seconds)
         finally:
             self._heeding.remove(held.token)
 
