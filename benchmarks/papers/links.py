@@ -58,10 +58,10 @@ def pipelined(
     ensemble = VirtualEnsemble(voters, quorums, around)
     client = VirtualClient(ensemble, ensemble.first_leader, away_ms=LINK_MS)
     client.run(overwrite, 2 * DEPTH, depth=DEPTH)
-    begun_ms, sent = ensemble.now_ms, ensemble.network.messages
+    begun_ms, sent = ensemble.now_ms, ensemble.lines.messages
     latency_ms = fmean(client.run(overwrite, count, depth=DEPTH))
     rate = count / (ensemble.now_ms - begun_ms) * 1000
-    return ClientPace(latency_ms, rate, (ensemble.network.messages - sent) / count)
+    return ClientPace(latency_ms, rate, (ensemble.lines.messages - sent) / count)
 
 
 def told(voters: int) -> int:

@@ -84,8 +84,6 @@ class MeteredNetwork(VirtualNetwork):
 class VirtualEnsemble(MemoryEnsemble):
     """Replicas under some `Conditions`."""
 
-    network: MeteredNetwork
-
     def __init__(self, voters: int, quorums: str, around: Conditions, seed: int = 0) -> None:
         """The first leader is established when this returns."""
         self.around = around
@@ -103,7 +101,8 @@ class VirtualEnsemble(MemoryEnsemble):
                 Settings(FORMAT_LEVEL, bytes(32), bytes(16), None, ttl_nodes=False)
             ),
         )
-        super().__init__(MeteredNetwork(around), settings, ids, random.Random(seed).randint)
+        self.lines = MeteredNetwork(around)
+        super().__init__(self.lines, settings, ids, random.Random(seed).randint)
         for number in ids:
             self.start(number)
         self.dial()

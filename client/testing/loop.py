@@ -102,8 +102,8 @@ class LoopNetwork(VirtualNetwork):
 class LoopEnsemble(MemoryEnsemble):
     """Replicas whose rounds a `Loop` runs."""
 
-    network: LoopNetwork
-
     def schedule_round(self, process: MemoryProcess) -> None:
         """Leave the order to the loop."""
-        self.network.loop.schedule_round(process)
+        loop = self.network.timeline
+        assert isinstance(loop, Loop)
+        loop.schedule_round(process)

@@ -15,7 +15,7 @@ from tests.pages import blocks, page
 
 KIT = testing.__doc__ or ""
 EXAMPLES = [
-    textwrap.dedent(KIT[KIT.index("    import pytest") : KIT.index("The verbs")]),
+    textwrap.dedent(KIT[KIT.index("    import pytest") : KIT.index("A test controls")]),
     *(block for block in blocks(page("client"), "python") if "pytest" in block),
 ]
 
