@@ -200,8 +200,14 @@ def bits_of_frames(data):
     return [bit for at, size in sizes.items() for bit in range(8 * at, 8 * (at + size))]
 
 
-def play(folder, sample, rest, seed):
+def play(sample, rest, seed):
     """Flip `sample` bits of the frames (0: each one) and `rest` other bits; count the outcomes."""
+    memory = Path("/dev/shm")  # each flip costs dozens of flushes
+    with TemporaryDirectory(dir=memory if memory.is_dir() else None) as folder:
+        return _play(Path(folder), sample, rest, seed)
+
+
+def _play(folder, sample, rest, seed):
     whole, copy, rng = folder / "whole", folder / "copy", random.Random(seed)
     prepare(whole)
     data = (whole / "1" / "log" / AHEAD).read_bytes()
@@ -228,6 +234,5 @@ def play(folder, sample, rest, seed):
 if __name__ == "__main__":
     given = options(__doc__, sample=0, rest=200, seed=1)
     write_ahead.FILE_BYTES = 16 * PAGE_BYTES
-    with TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None) as top:
-        for said, count in play(Path(top), given.sample, given.rest, given.seed).most_common():
-            print(f"{count:6} {said}")
+    for said, count in play(given.sample, given.rest, given.seed).most_common():
+        print(f"{count:6} {said}")

@@ -179,8 +179,8 @@ def test_a_shorter_history_of_a_later_epoch_replaces_damaged_entries(storage, st
     assert start().log.hard == adopted
 
 
-def test_one_of_three_replicas_serves_again_after_a_flipped_bit_or_says_why_not(tmp_path):
-    outcomes = ahead_flips.play(tmp_path, sample=40, rest=3, seed=1)
+def test_one_of_three_replicas_serves_again_after_a_flipped_bit_or_says_why_not():
+    outcomes = ahead_flips.play(sample=40, rest=3, seed=1)
     assert set(outcomes) == set(ahead_flips.OUTCOMES)
 
 
