@@ -127,7 +127,7 @@ class Trail:
             if of == ensemble and index <= self.position.index and number < self._end
         )
         end = min((number for number in files.backups if number > passed), default=sys.maxsize)
-        # # A backup that bridges a gap has an empty log file. In an archive without receipts,
+        # A backup that bridges a gap has an empty log file. In an archive without receipts,
         # entries in that file are the only sign that an earlier file was truncated.
         last = end - 1 if end in files.receipts else end
         causes = [
@@ -161,7 +161,7 @@ def stretches_in(folder: Path, known: Sequence[Damage] = ()) -> list[Stretch]:
     while True:
         files = ArchiveFiles(folder, known)
         found = _stretches_of(files)
-        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # # else files were just removed
+        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # else files were just removed
             return found
 
 
@@ -170,11 +170,11 @@ def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
     ensemble, last = "", 0
     for backup in files.backups.values():
         if backup.summary.ensemble == ensemble and backup.position.index <= last:
-            continue  # # the previous stretch covers it
+            continue  # the previous stretch covers it
         trail, until_ms = Trail(files, backup), backup.summary.taken_ms
         for entry in trail:
             if entry.kind == EntryKind.OPERATIONS:
-                until_ms = time_of(entry.payload)  # # not the maximum: a clock may have been ahead
+                until_ms = time_of(entry.payload)  # not the maximum: a clock may have been ahead
         ensemble, last = backup.summary.ensemble, trail.position.index
         found.append(Stretch(backup, trail.position, until_ms, trail.loss()))
     return found
@@ -183,7 +183,7 @@ def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
 def _is_next(position: LogPosition, entry: LogEntry) -> bool:
     if entry.index != position.index + 1:
         return False
-    # # Other kinds of entry may have had the key removed, so their chains cannot be checked.
+    # Other kinds of entry may have had the key removed, so their chains cannot be checked.
     return entry.kind != EntryKind.OPERATIONS or follows(position.chain, entry)
 
 
@@ -205,13 +205,13 @@ class ArchiveWriter:
         for unfinished in folder.glob(".*.backup.*"):
             unfinished.unlink()
         files = ArchiveFiles(folder)
-        for number, known_size in files.logs.items():  # # the previous writer has ended
+        for number, known_size in files.logs.items():  # the previous writer has ended
             log = files.path(number, "log")
             if log.exists() and (size := log.stat().st_size) > known_size:
                 write_log_receipt(log, size)
         self.loss: Damage | None = None
         """The damage that had cost entries after `position` when the archive was opened."""
-        if files.backups:  # # a damaged backup is no reason to stop recording entries
+        if files.backups:  # a damaged backup is no reason to stop recording entries
             self.newest = files.backups[max(files.backups)]
             trail = Trail(files, self.newest)
             self.log_bytes = sum(len(entry.payload) for entry in trail)
@@ -251,7 +251,7 @@ class ArchiveWriter:
         number = self._next_number()
         path = path_of(self.folder, number, "backup")
         with whole_file(path, is_large=True) as file:
-            # # Entries that arrive meanwhile follow this backup too.
+            # Entries that arrive meanwhile follow this backup too.
             self._begin_log(number)
             self.log_bytes = 0
             yield file

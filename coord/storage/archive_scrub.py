@@ -78,7 +78,7 @@ class ArchiveScrub:
             if last is None or path in due[:1] or last.is_outdated(now, is_newest=is_newest):
                 self._read[path] = now
                 found += (each for each in _damage_in(files, path) if each not in self._told)
-        if any(each.fault == MISSING for each in found):  # # the follower may have just removed it
+        if any(each.fault == MISSING for each in found):  # the follower may have just removed it
             kept = ArchiveFiles(self._folder).logs
             found = [each for each in found if each.number in kept]
         self._told.update(found)
@@ -88,7 +88,7 @@ class ArchiveScrub:
 def _damage_in(files: ArchiveFiles, path: Path) -> Iterator[Damage]:
     try:
         with path.open("rb") as file:
-            # # The page cache would hide that the disk has lost the bytes.
+            # The page cache would hide that the disk has lost the bytes.
             drop_cached(file.fileno())
             if path.suffix == ".log":
                 records = files.records(int(path.stem))

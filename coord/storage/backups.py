@@ -113,7 +113,7 @@ class Backup:
             records=records,
         )
         settings = _without_key(transaction.get(_SETTINGS_ROW, b"", rows))
-        # # The previous configuration, in `follows`, holds the key too.
+        # The previous configuration, in `follows`, holds the key too.
         bare = attrs.evolve(configuration, settings=settings[4:-4], follows=b"")
         checkpoint = Checkpoint(checkpoint.position, bare.encode())
         rows_sent = {_SETTINGS_ROW: settings}
@@ -241,7 +241,7 @@ def without_key(entry: LogEntry) -> LogEntry:
     if entry.kind != EntryKind.CONFIGURATION:
         return entry
     configuration = Configuration.decode(entry.payload)
-    if configuration.ends_change:  # # it repeats the configuration before it
+    if configuration.ends_change:  # it repeats the configuration before it
         return attrs.evolve(entry, kind=EntryKind.EMPTY, payload=b"")
     settings = jute.decode_all(Settings, configuration.settings)
     bare = jute.encode(attrs.evolve(settings, password_key=b""))

@@ -138,7 +138,7 @@ def sync_folder(path: Path) -> None:
         finally:
             os.close(descriptor)
     except OSError as error:
-        if error.errno == errno.EINVAL:  # # not supported, as on some shares
+        if error.errno == errno.EINVAL:  # not supported, as on some shares
             return
         raise StorageFailed(f"cannot sync the folder {path}: {error.strerror}") from error
 
@@ -157,7 +157,7 @@ def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
             flush_file(descriptor)
             if name is None:
                 name = path.with_name(f".{secrets.token_hex(8)}")
-                # # Python follows the link to a nameless file only if `src_dir_fd` is given.
+                # Python follows the link to a nameless file only if `src_dir_fd` is given.
                 os.link(_OPEN_FILE.format(descriptor), name, src_dir_fd=descriptor)
         name.rename(path)
     except BaseException:
@@ -207,7 +207,7 @@ def failure(error: lmdb.Error | OSError, path: Path) -> StorageFailed:
     is_full = isinstance(error, lmdb.DiskError | lmdb.MapFullError) or any(
         known in text for known in _NO_ROOM_TEXTS
     )
-    # # LMDB reports a short write on a full disk as an I/O error.
+    # LMDB reports a short write on a full disk as an I/O error.
     if is_full or free_bytes(path) < _ROOM_BYTES_MIN:
         return DiskFull(f"no room for a write in {path}: {text}")
     return StorageFailed(f"a write in {path} failed: {text}")
@@ -226,7 +226,7 @@ def free_bytes(path: Path) -> int:
     try:
         return volume_bytes(path)[1]
     except OSError:
-        return _ROOM_BYTES_MIN  # # unknown: do not claim that the disk is full
+        return _ROOM_BYTES_MIN  # unknown: do not claim that the disk is full
 
 
 def _lengthen(file: Path, length: int, length_max: int, damage: type[Damaged]) -> None:
@@ -266,7 +266,7 @@ class Environment:
             environment = lmdb.open(
                 str(path),
                 map_size=map_bytes,
-                mode=FOLDER_MODE,  # # files get it without the execute bit
+                mode=FOLDER_MODE,  # files get it without the execute bit
                 max_dbs=8,
                 max_readers=256,
                 max_spare_txns=2,

@@ -73,7 +73,7 @@ class SortedChanges:
         """An upper bound of the LMDB leaves that change; valid after `gather`."""
         self._bytes = 0
         self._rows: list[Change] = []
-        # # By parent: name and record of each changed child.
+        # By parent: name and record of each changed child.
         self._families: dict[bytes, list[Change]] = {}
 
     def gather(self) -> Iterator[None]:
@@ -101,7 +101,7 @@ class SortedChanges:
 
     def _group(self, items: list[Change]) -> None:
         families = self._families
-        below, family = b"/", None  # # the last change's family is usually the next one's too
+        below, family = b"/", None  # the last change's family is usually the next one's too
         size = 0
         for path, record in items:
             if record is not None:
@@ -167,7 +167,7 @@ def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
     while len(runs) > 1:
         first, second, *rest = runs
         first += second
-        first.sort(key=_KEY)  # # Python's sort merges the sorted runs
+        first.sort(key=_KEY)  # Python's sort merges the sorted runs
         runs = [*rest, first]
         yield []
     for part in runs:
@@ -278,7 +278,7 @@ class Flush:
             yield from self._write_journal()
             yield from self._merge()
         else:
-            self._open.drop(self._file.journal, delete=False)  # # an incomplete one
+            self._open.drop(self._file.journal, delete=False)  # an incomplete one
             for _ in self._put_in_order():
                 yield False
             self._file.put_state(self._open, b"point", self.checkpoint.encode())

@@ -194,7 +194,7 @@ def give_to_owner(path: Path) -> None:
     for part in path.iterdir() if owner.st_uid else ():
         if not _OF_NEW_VOLUME.fullmatch(part.name):
             for made in (part, *part.rglob("*")):
-                with suppress(OSError):  # # some shares refuse; the next start then names the file
+                with suppress(OSError):  # some shares refuse; the next start then names the file
                     unix.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
@@ -242,8 +242,8 @@ def _refuse_foreign(path: Path, replica_id: int) -> None:
     """Refuse a folder that is not empty and has no identity."""
     foreign = _contents(path) - {LOCK, _IDENTITY_UNFINISHED}
     if foreign == {LOG} and (path / LOG).is_dir() and not _contents(path / LOG):
-        return  # # a new volume for the log; there is no tree, so no log was lost
-    # # checked last: another process may be starting
+        return  # a new volume for the log; there is no tree, so no log was lost
+    # checked last: another process may be starting
     if not foreign or (path / IDENTITY).exists():
         return
     _refuse_lost_identity(path, replica_id)

@@ -164,7 +164,7 @@ class Rescue:
         """
         self._storage = storage = open_stopped(path, may_lack_entries=may_lack_entries)
         try:
-            # # In memory only: uncommitted entries must not reach this tree's file.
+            # In memory only: uncommitted entries must not reach this tree's file.
             state = AppliedState(storage.tree)
             state.apply_log(storage.log, storage.log.last_index)
             machine = state.machine
@@ -192,7 +192,7 @@ class Rescue:
         kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
         name = folder.new_tree()
         try:
-            shutil.rmtree(kept, ignore_errors=True)  # # left by an interrupted rescue
+            shutil.rmtree(kept, ignore_errors=True)  # left by an interrupted rescue
             for part in (kept, kept / LOG, kept / before, folder.tree_path(name)):
                 part.mkdir(FOLDER_MODE)
             _copy(folder.path / IDENTITY, kept / IDENTITY)
@@ -266,7 +266,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
             ),
         )
         encoded = configuration.encode()
-        # # The position of an imaginary entry, so that no log of the old ensemble has this chain.
+        # The position of an imaginary entry, so that no log of the old ensemble has this chain.
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
         refound(tree, configuration, time_ms)
         flush_all(tree, point, encoded)
@@ -290,7 +290,7 @@ def _link(source: Path, target: Path) -> None:
     """Link the old tree's file. Nobody writes to it once the log names another tree."""
     try:
         target.hardlink_to(source)
-    except OSError:  # # some file systems have no hard links
+    except OSError:  # some file systems have no hard links
         _copy(source, target)
 
 

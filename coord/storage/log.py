@@ -89,7 +89,7 @@ class RecoveredLog:
 
 def _write_start(environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
     """Write the transaction of a start: replayed frames, a new secret, the start number."""
-    # # In a new folder each call is a transaction. The flush mark is 0 until the last flush.
+    # In a new folder each call is a transaction. The flush mark is 0 until the last flush.
     values = environment.database(b"state")
     entries = environment.database(b"entries")
     transaction = environment.write()
@@ -303,7 +303,7 @@ class DurableLog:
     def finish(self) -> None:
         """Make the committed writes visible to readers."""
         if self._is_committed:
-            self._transaction = None  # # only now: the next write builds on this state
+            self._transaction = None  # only now: the next write builds on this state
             self._reader.abort()
             self._reader = self._environment.read()
             self._ahead.follow(self._transaction_number)
@@ -484,7 +484,7 @@ class DurableLog:
             assert not has_gap, f"entries would leave a gap at {first}"
             _append(transaction, self._entries, persist.entries)
         hard = persist.hard or state.hard
-        # # On the path of every write: `attrs.evolve` would take longer than all the rest.
+        # On the path of every write: `attrs.evolve` would take longer than all the rest.
         self._next_state = _State(
             hard, state.base, last, state.tree, state.distrust, state.configuration
         )

@@ -106,7 +106,7 @@ def packed_entry(entry: LogEntry) -> bytes:
     write_i64_be(head, entry.epoch)
     head.append(entry.kind)
     write_i64_be(head, _signed(entry.chain))
-    return head.getvalue() + entry.payload  # # copies a long payload only once
+    return head.getvalue() + entry.payload  # copies a long payload only once
 
 
 def entry_in(index: int, value: bytes) -> LogEntry:

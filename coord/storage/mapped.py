@@ -22,7 +22,7 @@ def release_pages(tree: TreeStore) -> None:
     if not hasattr(mmap, "MADV_DONTNEED"):
         return
     file = b" " + os.fsencode((tree.file.environment.path / DATA).resolve())
-    with suppress(OSError):  # # without /proc, the kernel reclaims the pages when it needs them
+    with suppress(OSError):  # without /proc, the kernel reclaims the pages when it needs them
         for line in Path("/proc/self/maps").read_bytes().splitlines():
             if line.endswith(file):
                 start, end = (int(address, 16) for address in line.split()[0].split(b"-"))

@@ -51,7 +51,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
     last = log.last_index
     try:
         bring_up_to_date(storage.tree, log, min(hard.commit_index, last))
-        # # The stored commit index lags. But all that a single voter has stored is committed.
+        # The stored commit index lags. But all that a single voter has stored is committed.
         if _votes_alone(storage, hard):
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
@@ -92,7 +92,7 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
             raise DamagedLog(nothing)
         with closing(TreeStore.open(folder.tree_path(trees[0]))) as tree:
             finish_flush(tree)
-            if not tree.configuration:  # # it has no checkpoint, or its transfer did not end
+            if not tree.configuration:  # it has no checkpoint, or its transfer did not end
                 raise DamagedLog(nothing)
             yield tree
     finally:
@@ -103,7 +103,7 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
 def _votes_alone(storage: Storage, hard: HardState) -> bool:
     """Tell whether this replica was the only voter for all uncommitted entries."""
     encoded = storage.tree.configuration
-    if not encoded:  # # the first configuration is in force before it is known to be committed
+    if not encoded:  # the first configuration is in force before it is known to be committed
         encoded = storage.log.read(1, 1, 0)[0].payload
     is_newest = hard.configuration_index <= max(1, hard.commit_index)
     return is_newest and Configuration.decode(encoded).voters() == (storage.folder.replica_id,)

@@ -96,7 +96,7 @@ class Replay:
         self.is_at_end = False
         """After `bring_forward`: whether the state is the archive's newest."""
         self._is_last = following is None
-        # # Another ensemble's entries do not follow this one's.
+        # Another ensemble's entries do not follow this one's.
         is_same = following is not None and following.summary.ensemble == ensemble
         self._next = following if is_same else None
         """The next backup of the same ensemble."""

@@ -241,7 +241,7 @@ class SnapshotWriter:
     def __init__(self, path: Path) -> None:
         """Create the folder, which must not exist."""
         path.mkdir(FOLDER_MODE)
-        # # Nothing needs to be durable before `finish`: the log does not name this tree yet.
+        # Nothing needs to be durable before `finish`: the log does not name this tree yet.
         self._environment = Environment.open(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree
         )

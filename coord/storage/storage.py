@@ -123,9 +123,9 @@ class Storage:
 
         No checkpoint may be in progress. Transfers of the old tree end with TransferExpired.
         """
-        self.log.finish()  # # else the log may still show the old name
+        self.log.finish()  # else the log may still show the old name
         self.tree.close()
-        # # A newer tree may have arrived meanwhile, which the log is about to name.
+        # A newer tree may have arrived meanwhile, which the log is about to name.
         self.folder.remove_trees(self.log.tree, but_newer=True)
         self.tree = recovery.open_tree(self.folder, self.log, self._cache_bytes)
         self.lacks_tree = False

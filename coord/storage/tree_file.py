@@ -221,9 +221,9 @@ class NameBounds:
     def __init__(self, transaction: Transaction, database: Database) -> None:
         self._transaction = transaction
         self._database = database
-        # # By parent: no unhashed child has this name or a greater one.
+        # By parent: no unhashed child has this name or a greater one.
         self._names: dict[bytes, bytes] = {}
-        # # Parents with one failed lookup, whose bound is not known yet.
+        # Parents with one failed lookup, whose bound is not known yet.
         self._missed: set[bytes] = set()
         self._bytes = 0
 

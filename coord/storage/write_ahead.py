@@ -154,7 +154,7 @@ def _decoded(frame: bytes, index: int, hard_bytes: int) -> tuple[HardState, tupl
         size: int = read_i32_be(frame, at)
         if size:
             value = frame[at + _LENGTH_BYTES : at + _LENGTH_BYTES + size]
-        # # an older layout: these are the epoch's high bytes, and the length follows the head
+        # an older layout: these are the epoch's high bytes, and the length follows the head
         else:
             end = at + records.ENTRY_BYTES
             size = records.ENTRY_BYTES + read_i32_be(frame, end)
@@ -233,7 +233,7 @@ class WriteAhead:
 
     def flush(self) -> None:
         """Flush the oldest frame that no other call has taken; blocks on the disk."""
-        descriptor = self._descriptors.pop()  # # first: it may hold the error of an earlier frame
+        descriptor = self._descriptors.pop()  # first: it may hold the error of an earlier frame
         frame = self._unflushed.popleft()
         try:
             flush_data(descriptor)

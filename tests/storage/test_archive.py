@@ -16,6 +16,7 @@ from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Budget
+from coord.storage import archive as archiving
 from coord.storage import archive_scrub
 from coord.storage import replay as replaying
 from coord.storage.archive import ArchiveError, ArchiveWriter, GapError, backups_in, stretches_in
@@ -24,7 +25,7 @@ from coord.storage.backups import Backup, without_key
 from coord.storage.catch_up import AppliedState
 from coord.storage.founding import NewEnsemble, restore
 from coord.storage.rehearsal import note_rehearsal, rehearsed_s
-from coord.storage.replay import Replay, WantedState
+from coord.storage.replay import LossError, Replay, WantedState
 from coord.storage.storage import Storage
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetDataRequest
@@ -372,3 +373,37 @@ def test_only_the_last_rehearsal_is_noted_even_if_the_clock_was_ahead_before(tmp
     for now_s in (2000, 1000):
         note_rehearsal(tmp_path, now_s)
     assert rehearsed_s(tmp_path) == 1000
+
+
+def test_a_full_log_file_is_followed_by_another(followed, monkeypatch):
+    monkeypatch.setattr(archiving, "FILE_BYTES", 1)
+    monkeypatch.setattr(replaying, "FLUSHED_BYTES", 1)
+    before = len(ArchiveFiles(followed.archive.folder).logs)
+    for value in (6, 7, 8):
+        followed.replica.run(f"set /a {value}")
+        followed.add_log()
+        followed.add_log()  # nothing new: no file begins
+    assert len(ArchiveFiles(followed.archive.folder).logs) == before + 2
+    assert followed.at() == "8"
+
+
+def test_an_archive_whose_only_backup_is_damaged_names_it(followed):
+    [only] = followed.archive.folder.glob("*.backup")
+    only.write_bytes(b"rotten")
+    followed.fall()
+    assert followed.archive.loss.path == only
+    with pytest.raises(LossError, match=only.name):
+        followed.at()
+    followed.archive.set_aside(followed.archive.loss)
+    assert only.with_suffix(".backup.damaged").read_bytes() == b"rotten"
+
+
+def test_a_dropped_backup_takes_only_its_own_logs_along(followed):
+    for value in (6, 7):
+        followed.back_up()
+        followed.replica.run(f"set /a {value}")
+        followed.add_log()
+    first, middle, last = backups_in(followed.archive.folder)
+    followed.archive.drop(middle.number)
+    assert backups_in(followed.archive.folder) == [first, last]
+    assert (followed.at(zxid=middle.summary.zxid), followed.at()) == ("5", "7")

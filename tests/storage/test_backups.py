@@ -14,7 +14,7 @@ from coord.operations.sessions import AttachRequest
 from coord.state.tree import recompute_digest
 from coord.storage import snapshots
 from coord.storage.archive import ArchiveWriter
-from coord.storage.backups import Backup, BackupError, read, without_key
+from coord.storage.backups import Backup, BackupError, BackupReader, read, without_key
 from coord.storage.environment import whole_file
 from coord.storage.errors import DamagedLog, DataFolderError
 from coord.storage.founding import NewEnsemble, Rescue, restore
@@ -23,7 +23,7 @@ from coord.storage.storage import Storage
 from coord.wire.errors import SessionExpired
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.state.trees import damaged
-from tests.storage.samples import persist, spoil
+from tests.storage.samples import everything, persist, spoil
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
 
 
@@ -267,6 +267,35 @@ def test_a_voter_that_was_adding_others_does_not_take_its_log_for_committed(tmp_
 def test_without_its_log_a_folder_with_two_trees_gives_no_backup(replica, tmp_path):
     replica.storage.close()
     shutil.copytree(tmp_path / "old" / "tree.1", tmp_path / "old" / "tree.2")
+    shutil.rmtree(tmp_path / "old" / "log")
+    with pytest.raises(DamagedLog, match="No tree"), stopped_backup(tmp_path / "old", print):
+        pass
+
+
+def test_a_backup_whose_records_do_not_have_its_digest_is_refused(replica):
+    pieces = Backup.begin(replica.storage.tree, TIME_MS)
+    pieces.summary = attrs.evolve(pieces.summary, digest="0" * 16)
+    assert not pieces.is_over
+    *parts, end = pieces
+    assert pieces.is_over
+    reading = BackupReader()
+    for part in parts:
+        reading.take(part)
+    with pytest.raises(BackupError, match=r"its digest is \w+, and should be 0{16}"):
+        reading.take(end)
+
+
+def test_a_backup_shows_each_znode_once_and_counts_one_with_a_hashed_name(replica):
+    replica.run(f"create /{'n' * 600} x")
+    replica.flush()
+    seen = []
+    whole(b"".join(Backup.begin(replica.storage.tree, TIME_MS, look=seen.append)))
+    records = everything(replica.storage.tree)[0].values()
+    assert sorted(each[:-4] for each in seen) == sorted(records)  # without their checksums
+
+
+def test_without_its_log_a_tree_that_has_no_checkpoint_gives_no_backup(tmp_path):
+    StoredReplica(tmp_path / "old").storage.close()
     shutil.rmtree(tmp_path / "old" / "log")
     with pytest.raises(DamagedLog, match="No tree"), stopped_backup(tmp_path / "old", print):
         pass

@@ -7,10 +7,11 @@ import pytest
 from coord.consensus.log import LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.store import Table
-from coord.storage.errors import DiskFull, StorageFailed
+from coord.storage.catch_up import finish_flush
+from coord.storage.errors import DamagedTree, DiskFull, StorageFailed
 from coord.storage.flush import FlushLimits
 from coord.storage.tree import TreeStore
-from tests.storage.samples import begin_flush, everything, fill, flush_all
+from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
 
 SMALL = FlushLimits(pages=0, records=30, step_bytes=3000, turn=4)
 """With a journal, and in many transactions."""
@@ -139,3 +140,19 @@ def test_an_empty_value_in_a_journal_is_no_deletion(open_tree):
     tree.put_row(Table.ORIGINS, b"key", b"")
     begin_flush(tree, 1).abort()
     assert open_tree().row(Table.ORIGINS, b"key") == b""
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_complete_journal_is_merged_offline_unless_it_is_damaged(open_tree, is_damaged):
+    tree = open_tree(limits=SMALL)
+    fill(tree, 2)
+    held, path = everything(tree), tree.file.environment.path
+    begin_flush(tree, 1).abort()
+    if is_damaged:
+        flip_bit(path, b"journal", bytes(4), 0)
+        with pytest.raises(DamagedTree):
+            open_tree()
+    else:
+        finish_flush(open_tree(checked_bytes_max=0))
+        tree = open_tree()
+        assert (tree.unfinished(), everything(tree)) == (None, held)

@@ -114,3 +114,10 @@ def test_the_command_for_a_lost_identity_names_the_folders_format(start):
     assert '"format": 1, "replica": 1' in identity_command(storage.folder.path, 1)
     storage.write_ahead()
     assert '"format": 2, "replica": ID' in identity_command(storage.folder.path, None)
+
+
+def test_a_folder_with_a_tree_and_no_identity_is_told_how_to_write_it(start, tmp_path):
+    start()
+    (tmp_path / "data" / "identity.json").unlink()
+    with pytest.raises(DataFolderError, match=r"identity\.json is gone.*echo '"):
+        start()

@@ -101,3 +101,19 @@ def test_a_page_that_is_neither_used_nor_free_is_damage(file):
     file.write_bytes(data + bytes(PAGE))
     with pytest.raises(DamagedLog, match="neither in use nor free"):
         recovery.open_log(file.parent)
+
+
+@pytest.mark.parametrize("field", [16 + 24 + 6, 16 + 24 + 32, 16 + 24 + 48 + 6, 16 + 24 + 48 + 8])
+@pytest.mark.parametrize("change", [1, 64])
+def test_a_wrong_depth_or_count_in_the_newest_meta_page_is_damage(file, field, change):
+    data = bytearray(file.read_bytes())
+    data[numbers(data).index(max(numbers(data))) * PAGE + field] ^= change
+    file.write_bytes(data)
+    with pytest.raises(DamagedLog):
+        recovery.open_log(file.parent)
+
+
+def test_a_file_without_its_second_meta_page_is_damage(file):
+    file.write_bytes(file.read_bytes()[: PAGE + 100])
+    with pytest.raises(DamagedLog, match="cut off"):
+        recovery.open_log(file.parent)

@@ -209,3 +209,21 @@ def test_the_log_of_an_interrupted_first_start_is_created_anew(open_log, tmp_pat
     with closing(FlushMark(tmp_path / "log")) as mark:
         mark.write(0)
     assert open_log().last_index == 0
+
+
+def test_entries_that_a_truncation_should_have_removed_make_it_torn(open_log, tmp_path):
+    log, entries = open_log(), history(3)
+    log.write([ending_with(*entries)])
+    with lagging_mark(log, tmp_path):
+        log.write([persist(hard=ending_with(entries[1], promised=2).hard)])
+    assert open_log().hard.promised == 1
+
+
+def test_a_file_that_lacks_a_flushed_transaction_is_damaged(open_log, tmp_path):
+    log, file = open_log(), tmp_path / "log" / "data.mdb"
+    before = file.read_bytes()
+    log.write([ending_with(*history(1))])
+    log.close()
+    file.write_bytes(before)
+    with pytest.raises(DamagedLog, match=r"transaction \d+ is lost"):
+        open_log()

@@ -10,7 +10,7 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.node import Node
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.operations.machine import StateMachine
-from coord.storage.errors import DamagedEntry, DataFolderError
+from coord.storage.errors import DamagedEntry, DataFolderError, StorageFailed
 from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.founding import Rescue, rescue_last_disk
 from coord.storage.storage import Storage
@@ -177,3 +177,13 @@ def test_the_epoch_of_a_rescue_is_above_the_last_promise(survivor, start):
     storage.close()
     rescue(survivor)
     assert start().log.hard.current_epoch > promised
+
+
+def test_a_rescue_that_cannot_copy_leaves_the_folder_as_it_was(survivor):
+    before, found = sorted(survivor.iterdir()), Rescue(survivor)
+    (survivor / "identity.json").rename(survivor.parent / "away")
+    with pytest.raises(StorageFailed, match="cannot copy"):
+        found.carry_out()
+    found.close()
+    (survivor.parent / "away").rename(survivor / "identity.json")
+    assert sorted(survivor.iterdir()) == before

@@ -7,6 +7,7 @@ from coord.state.record import STAT
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
 from coord.storage.flush import FlushLimits
+from coord.storage.mapped import releasing
 from coord.storage.memtable import MISSING, UNNAMED_MAX, Memtable, RecordCache
 from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all, plant
@@ -262,3 +263,16 @@ def test_the_cache_of_hashed_parents_is_bounded_in_count_and_bytes(count, length
     for number in range(count):
         keys.key_of(b"/%0*d/child" % (length, number))
     assert 1 < len(keys._prefixes) <= min(4096, (1 << 20) // length)
+
+
+def test_a_tree_stays_readable_while_its_pages_are_released(tree):
+    held = everything(tree)[0]
+    assert {path: tree.get(path) for path in releasing(tree, held, every=7)} == held
+
+
+def test_a_subtree_that_is_closed_early_releases_its_view(tree):
+    walk = tree.subtree(b"/parent1")
+    next(walk)
+    assert tree._view._holders == 2
+    walk.close()
+    assert tree._view._holders == 1
