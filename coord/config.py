@@ -97,6 +97,13 @@ class Config:
     """Where to answer operators over HTTP; None: nowhere."""
     metrics_address: Address | None = attrs.field(default=None, kw_only=True)
     """Where to answer with the metrics, and nothing else; None: nowhere."""
+    console_editors: tuple[str, ...] = attrs.field(default=(), kw_only=True)
+    """Who may edit znodes in the console: "digest:user:hash", or "*" for every user who signs in.
+    Empty: the console only reads."""
+    console_hosts: tuple[str, ...] = attrs.field(default=(), kw_only=True)
+    """Further host names under which editors open the console."""
+    console_history: Path | None = attrs.field(default=None, kw_only=True)
+    """The folder of `coord backup --follow`, from which the console shows editors a history."""
     tls_client_address: Address | None = None
     """Where to listen for clients that speak TLS; None: nowhere."""
     tls_certificate: Path | None = None
@@ -472,6 +479,7 @@ def _contradictions(config: Config) -> Iterator[str]:
     yield from _tls_faults(config)
     yield from _client_faults(config)
     yield from _user_faults(config)
+    yield from _console_faults(config)
     if config.election_ms < 2 * config.heartbeat_ms:
         yield (
             f"election_ms = {config.election_ms} is less than twice heartbeat_ms = "
@@ -515,6 +523,19 @@ def _user_faults(config: Config) -> Iterator[str]:
         logins({}, config.sasl_keytab)
     except KeytabError as error:
         yield f"sasl_keytab: {error}"
+
+
+def _console_faults(config: Config) -> Iterator[str]:
+    for user in config.console_editors:
+        if user != "*" and not (user.startswith("digest:") and hash_size(user[len("digest:") :])):
+            yield 'console_editors: write "digest:", the user, ":" and the base64 of a hash; or "*"'
+    if config.console_editors and config.admin_address is None:
+        yield "admin_address: missing, with console_editors"
+    if config.console_history and not config.console_editors:
+        yield "console_editors: missing, with console_history, which only editors see"
+    for host in config.console_hosts:
+        if "/" in host or ":" in host:
+            yield f"console_hosts: {host!r} is no host name; leave out the scheme and the port"
 
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:

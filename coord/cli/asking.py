@@ -8,10 +8,10 @@ from typing import Final
 import trio
 
 from coord import names
-from coord.cli.diagnosis import members_of
 from coord.cli.servers import TIMEOUT_S, monitor
 from coord.client.parallel import for_each
 from coord.pem import reason_of
+from coord.status.diagnosis import members_of
 from coord.wire.address import Address
 
 ANSWERED_WITHIN_S: Final = 5.0

@@ -14,9 +14,9 @@ from typing import Final
 
 import attrs
 
-from coord.cli.diagnosis import members_of
 from coord.cli.servers import DEFAULT_HOSTS, NOT_SET, said_by, tls_of_file
 from coord.config import Config, ConfigError, load
+from coord.status.diagnosis import members_of
 from coord.wire.address import Address
 
 USUAL_FILE: Final = Path("/etc/coord.toml")

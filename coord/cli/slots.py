@@ -9,7 +9,6 @@ any more; what it held before the adopted one, its history has taken up.
 
 from collections.abc import Mapping, Sequence
 
-from coord.cli.diagnosis import needed, newest_of
 from coord.cli.registers import outcome, print_scene, table_record
 from coord.frozen import frozen
 from coord.quorums.decisions import (
@@ -23,6 +22,7 @@ from coord.quorums.decisions import (
 )
 from coord.quorums.expression import Expression
 from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
+from coord.status.diagnosis import needed, newest_of
 
 SLOTS_SHOWN = 5
 ADOPTED = "coord_adopted_epoch"

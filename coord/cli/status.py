@@ -4,7 +4,7 @@ import json
 import os
 import ssl
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
 import attrs
@@ -16,12 +16,11 @@ from rich.text import Text
 
 from coord.cli.asking import Row, ask_all
 from coord.cli.console import TABLE_WIDTH, warn
-from coord.cli.diagnosis import diagnose, is_former, known_as, newest_of
 from coord.cli.servers import hosts_option, is_guessed
 from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots
 from coord.client import ClientConfig, ClientConfigError
 from coord.client.servers import service_of
-from coord.quorums.tolerance import named
+from coord.status.diagnosis import diagnose, is_former, known_as, newest_of, releases, remarks
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
 
@@ -115,34 +114,11 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
 
     if founded := [row for row in rows if row.get("coord_quorums")]:
         say(f"quorums: {newest_of(founded)['coord_quorums']}")
-    for line in (_releases(rows), _share_by_votes(rows)):
+    for line in (releases(rows), _share_by_votes(rows)):
         if line:
             say(line)
-    for line in (*(remark for row in rows for remark in _remarks(row, rows)), *findings):
+    for line in (*(remark for row in rows for remark in remarks(row, rows)), *findings):
         say(line)
-
-
-def _remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
-    """Say what is wrong with one replica."""
-    address = row["address"]
-    if "fault" in row:
-        who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
-        yield f"{who}{address} does not answer: {row['fault']}"
-    if reason := row.get("coord_not_compiled"):
-        yield f"{address} is slower than it could be, for it is not compiled: {reason}"
-    for key in sorted(key for key in row if key.startswith("coord_warning_")):
-        yield f"{address}: {row[key]}"
-
-
-def _releases(rows: Sequence[Row]) -> str:
-    """Say which release runs where, as while an ensemble is upgraded; "": everywhere the same."""
-    running: dict[str, list[int]] = {}
-    for row in rows:
-        if "coord_replica" in row:
-            commit = row.get("coord_commit") or "an unknown commit"  # older ones do not tell it
-            running.setdefault(commit, []).append(int(row["coord_replica"]))
-    where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
-    return f"releases differ: {'; '.join(where)}" if len(where) > 1 else ""
 
 
 def _share_by_votes(rows: Sequence[Row]) -> str:

@@ -15,6 +15,7 @@ Rules (the code refers to their numbers):
    before the expiry is applied, because an expiry names the attachment that was silent.
 """
 
+from collections import deque
 from collections.abc import Callable
 from struct import Struct
 from typing import Final
@@ -44,6 +45,7 @@ from coord.state.genesis import CONFIG_PATH
 from coord.wire.connection import Command, ServerEvent
 from coord.wire.errors import DISK_FULL_ZXID, QuotaExceeded, ZooKeeperError
 from coord.wire.frames import FrameError, encode_reply
+from coord.wire.numbers import EventType
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
 from coord.wire.requests import GetDataRequest, SaslReply
@@ -53,6 +55,7 @@ SESSION_MOVED: Final = -118
 MARSHALLING_ERROR: Final = -5
 UNIMPLEMENTED: Final = -6
 AUTH_REQUIRED: Final = -124
+NODE_DELETED: Final = int(EventType.NODE_DELETED)
 PING: Final = int(OpCode.PING)
 SYNC: Final = int(OpCode.SYNC)
 RECONFIG: Final = int(OpCode.RECONFIG)
@@ -129,6 +132,9 @@ class Clients(Audience):
         self._asked_ms = 0
         """When a client last sent a request other than a ping."""
         self.latency = Latency()
+        self.deletions: deque[tuple[bytes, int, int]] | None = None
+        """Path, zxid and time of the newest deletes, from which a console dates the holds of locks.
+        None without a console."""
         self._received_count = self._sent_count = 0
         """Requests and replies that no open connection counts any more."""
 
@@ -516,6 +522,8 @@ class Clients(Audience):
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """Notify the clients that watch a znode and may read it."""
+        if event == NODE_DELETED and self.deletions is not None:
+            self.deletions.append((path, zxid, self.machine.time_ms))
         if self.watches.count and (groups := self.watches.trigger(event, path)):
             self.back_pressure.fan_out.tell(groups, event, path, zxid, acl)
 

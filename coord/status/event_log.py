@@ -17,6 +17,7 @@ from enum import IntEnum
 from typing import Final
 
 from coord import jute
+from coord.consensus.configuration import Configuration, MemberRole
 from coord.frozen import frozen
 from coord.quorums.tolerance import RESCUE
 from coord.replica.disk_reserve import ENSEMBLE
@@ -127,7 +128,8 @@ class EventLog:
         """Leader and epoch at the last look; zeros: there was none."""
         self._level = _level_in_log(replica)
         """The newest rules that were in force, which a start comes to again; 0: none are known."""
-        self._leader = self._rules = NOTHING
+        self._leader = self._rules = self._members = NOTHING
+        self._configuration = replica.node.configuration
         self._disks: dict[str, Line] = {}
         """What changed last at each."""
         self._topics: dict[object, Topic] = {}
@@ -159,6 +161,7 @@ class EventLog:
         lines += self._tell("hope", self._hope())
         lines += self._room()
         lines += self._tell("rules", self._newer_rules())
+        lines += self._tell("members", self._changed_members())
         lines += self._tell("tree", self._incoming())
         for peer, index in self._replica.transfers.delivered.items():
             text = f"replica {peer} has received a snapshot: the state after entry {index}"
@@ -298,6 +301,16 @@ class EventLog:
             )
         return self._rules
 
+    def _changed_members(self) -> Line:
+        """Name the members once a committed configuration has changed them or their quorums."""
+        node, before = self._replica.node, self._configuration
+        now = node.configuration
+        if now is not None and now is not before and now.index <= node.commit_index:
+            self._configuration = now
+            if before is not None and _roster(now) != _roster(before):
+                self._members = Line(Level.INFO, f"the members have changed: {_roster(now)}")
+        return self._members
+
     def _room(self) -> Iterator[Line]:
         """What is to be said of the disks; their figures are those of the moment of the change."""
         for change in self._replica.disk_reserve.take_changes():
@@ -314,6 +327,14 @@ def _level_in_log(replica: Replica) -> int:
     if configuration is None:
         return 0
     return jute.decode_all(Settings, configuration.settings).format_level
+
+
+def _roster(configuration: Configuration) -> str:
+    ids: dict[MemberRole, list[str]] = {}
+    for member in configuration.members:
+        ids.setdefault(MemberRole(member.role), []).append(str(member.id))
+    roles = (f"{role.name.lower()}s {', '.join(ids[role])}" for role in sorted(ids))
+    return f"{'; '.join(roles)}; quorums {configuration.quorums}"
 
 
 def _pause(gap_ms: int) -> Line:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.cli.diagnosis import DISK_FULL, NOT_SERVING, VOTE_LOST, WELL, diagnose
+from coord.status.diagnosis import DISK_FULL, NOT_SERVING, VOTE_LOST, WELL, diagnose
 
 DOWN = {"address": "", "fault": "Connection refused"}
 SECOND_DOWN = DOWN | {"address": "c2:2181"}

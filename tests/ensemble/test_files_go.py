@@ -12,8 +12,8 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 import coord
-from coord.cli.diagnosis import VOTE_LOST
 from coord.console.pages import FILES
+from coord.status.diagnosis import VOTE_LOST
 from coord.storage.file_systems import SCRATCH, kind_of
 from tests.ensemble.commands import coord_here
 from tests.ensemble.processes import PATIENCE_S, wait_for

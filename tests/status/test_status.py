@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from coord.cli.diagnosis import diagnose
 from coord.cli.slots import uncommitted_slots, voted_slots
 from coord.operations.slices import SLICE_NAMES
 from coord.status.admin_pages import page
+from coord.status.diagnosis import diagnose
 from coord.status.four_letter_words import answer
 from coord.status.quorums import missing, votes
 from coord.status.status import status_of

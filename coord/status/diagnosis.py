@@ -84,6 +84,42 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     return Diagnosis(_status(rows, told, bool(absent or voteless or bare)), tuple(findings))
 
 
+def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
+    """Say what is wrong with one replica."""
+    address = row["address"]
+    if "fault" in row:
+        who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
+        yield f"{who}{address} does not answer: {row['fault']}"
+    if reason := row.get("coord_not_compiled"):
+        yield f"{address} is slower than it could be, for it is not compiled: {reason}"
+    for key in sorted(key for key in row if key.startswith("coord_warning_")):
+        yield f"{address}: {row[key]}"
+
+
+def releases(rows: Sequence[Row]) -> str:
+    """Say which release runs where, as while an ensemble is upgraded; "": everywhere the same."""
+    running: dict[str, list[int]] = {}
+    for row in rows:
+        if "coord_replica" in row:
+            commit = row.get("coord_commit") or "an unknown commit"  # older ones do not tell it
+            running.setdefault(commit, []).append(int(row["coord_replica"]))
+    where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
+    return f"releases differ: {'; '.join(where)}" if len(where) > 1 else ""
+
+
+def counting(rows: Sequence[Row]) -> set[int]:
+    """Return the voters that count now; at least one row must be a replica's answer."""
+    told = [row for row in rows if "coord_replica" in row]
+    silent = {known_as(row, rows) for row in rows if "fault" in row}
+    return _votes(told, _ids(newest_of(told), "coord_voters"), silent)[0] - _hanging(told)
+
+
+def leader_of(rows: Sequence[Row]) -> int:
+    """Return the leader of the newest epoch in which a replica serves; 0 if none serves."""
+    led = [(int(row["coord_epoch"]), int(row["coord_leader"])) for row in rows if _serves(row)]
+    return max(led, default=(0, 0))[1]
+
+
 def known_as(silent: Row, rows: Sequence[Row]) -> int:
     """Return the id of a replica that does not answer, by its address; 0 when nobody knows it."""
     known = (member for member, place in members_of(rows).items() if place == silent["address"])
