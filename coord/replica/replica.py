@@ -324,6 +324,9 @@ class Replica:
         self.idleness.link_changed(peer, self.now_ms)
         self.node.disconnected(peer)
         self.transfers.peer_lost(peer)
+        if peer == self._leader:
+            # Messages may be lost, though a new link may restore the leader within this round.
+            self._leader_epoch = 0
 
     def received(self, link: Link, frame: bytes) -> None:
         """Handle a frame from another replica; raises PeerMessageError."""
