@@ -276,3 +276,13 @@ def test_a_wrong_password_is_logged_as_none_since_a_backup_cannot_check_it():
     for password, is_logged in ((b"x" * 16, False), (session.password, True)):
         served.client().connect(session.session_id, password)
         assert (password in served.clients.origin.take_bundle()) == is_logged
+
+
+def test_a_client_that_waits_for_a_lease_is_cut_when_the_state_is_distrusted():
+    served = Served()
+    served.pass_time(LEASE_OVER_MS)
+    client = served.client()
+    client.connect()
+    served.clients.admission.suspend(served.clients.now_ms)
+    assert client.is_cut
+    assert served.clients.admission.waiting == []

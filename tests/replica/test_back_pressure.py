@@ -230,3 +230,21 @@ def test_a_client_with_very_many_events_to_take_is_not_read_from(client):
         client.connection.deliver(1, b"/" + b"n" * LARGE, 1)
     client.send(OpCode.PING, xid=-2)
     assert client.connection.paused
+
+
+def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
+    first, second = served.attached(), served.attached()
+    for client in (first, second):
+        client.ask([get(xid) for xid in range(COUNT)])
+    first.take()
+    assert list(served.clients.back_pressure.waiting) == [second.connection, first.connection]
+
+
+def test_costly_reads_have_their_time_anew_in_each_round(served, client):
+    pressure, connection = served.clients.back_pressure, client.connection
+    for now_ms in (1, 2):
+        pressure.spent(connection, 9, now_ms)
+        assert (pressure.may_read(connection, now_ms), connection.parking) == (True, False)
+    pressure.spent(connection, 1, 2)
+    assert (pressure.may_read(connection, 2), connection.parking) == (False, True)
+    assert pressure.may_read(connection, 3)

@@ -6,10 +6,12 @@ import pytest
 from coord import jute
 from coord.consensus.configuration import MemberRole
 from coord.replica.changes import Changes, news_in
-from coord.replica.messages import Hello, MemberAddresses
+from coord.replica.connections import InFlightRequest
+from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddresses
+from coord.replica.pending_changes import PendingChanges
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.permissions import digest_id
-from coord.wire.errors import BadVersion, NoAuth
+from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
 from tests.replica.ensemble import ServedEnsemble
@@ -351,3 +353,46 @@ def test_where_a_founder_is_reached_the_ensemble_learns_from_the_files_of_the_ot
     assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == [settings.addresses]
     follower.links.ready[ensemble.leader].level = OLDER  # the first release knows no such message
     assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == []
+
+
+def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lost(served):
+    changes, clients = PendingChanges(), [served.attached() for _ in range(3)]
+    for client in clients:
+        changes.add(InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0), b"")
+    _sent, answered, handed_back = changes.take()
+    changes.replied(ChangeReply(answered.token, 9, 0, b""))
+    changes.replied(ChangeReply(handed_back.token, 0, ConnectionLoss.code, b""))
+    assert changes.passed(8) == []
+    changes.lose()
+    assert [client.is_cut for client in clients] == [True, True, False]
+    changes.ask_again()
+    assert (changes.passed(9), changes.are_new, len(changes.take())) == ([], True, 1)
+
+
+def test_a_client_is_cut_whose_change_was_on_a_link_that_is_replaced(ensemble):
+    """Also if one round has the new link and the leader's next message: no election shows then."""
+    leader, follower = ensemble.leader, ensemble.followers[0]
+    client = superuser(ensemble, follower)
+    ensemble[leader].replica._receivers[ChangeRequest] = lambda _peer, _message: None
+    client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.run(10)
+    assert ensemble.network.dial_too(follower, leader)
+    links = ensemble[follower].replica.links.ready
+    inbox = []
+    ensemble[follower].input = lambda handler, *arguments: inbox.append((handler, arguments))
+    before = links[leader]
+    ensemble.run(300)
+    assert not client.is_cut
+    ensemble[follower].round(inbox)
+    assert links[leader] is not before
+    assert client.is_cut
+
+
+def test_a_leader_forgets_the_requests_and_observations_of_its_last_epoch(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    changes, request = leader.changes, jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    changes.ask(leader.id, ChangeRequest(1, OpCode.RECONFIG, request), leader.now_ms)
+    changes.placed(leader.id, MemberAddresses("elsewhere:1", ""))
+    changes.forget()
+    assert list(changes.answers(leader.machine, leader.applied.index, leader.now_ms)) == []
+    assert (changes._heard, changes._placed) == ({}, {})

@@ -5,7 +5,10 @@ from struct import pack, unpack_from
 import pytest
 
 from coord import jute
+from coord.operations import batch
 from coord.operations.context import Login
+from coord.operations.sessions import AttachRequest, Internal
+from coord.replica.clients import CHECKS_PER_MS, Clients
 from coord.replica.connections import GREETING_MS
 from coord.replica.outbox import NOWHERE
 from coord.replica.refusals import LINES_MAX, SAID_AGAIN_MS, RefusalLog
@@ -323,3 +326,93 @@ def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_lo
     now_ms += SAID_AGAIN_MS + 1
     refusals.say(ADDRESS, "it speaks TLS")
     assert len(lines) == 2
+
+
+def test_lines_that_were_left_out_are_counted_once():
+    lines: list[str] = []
+    now_ms = 0
+    refusals = RefusalLog(lines.append, lambda: now_ms)
+    for number in range(LINES_MAX + 1):
+        refusals.note(str(number))
+    now_ms = SAID_AGAIN_MS + 1
+    for line in ("first", "second"):
+        refusals.note(line)
+    assert lines[LINES_MAX:] == ["first (besides, 1 of others)", "second"]
+
+
+# ------------------------------------------------------------------------ sessions and their moves
+@pytest.mark.parametrize(
+    ("timeouts_ms", "granted_ms"),
+    [(None, 4000), ((1000, 3000), 3000), ((5000, 9000), 5000), ((4000, 4000), 4000)],
+)
+def test_a_timeout_is_granted_within_the_limits(timeouts_ms, granted_ms):
+    assert Served(session_timeouts_ms=timeouts_ms).attached().session.timeout_ms == granted_ms
+
+
+def resume_elsewhere(client: ServedClient) -> bytes:
+    """Return a bundle of replica 2 that resumes a client's session."""
+    session = client.session
+    body = jute.encode(AttachRequest(session.session_id, session.password, session.timeout_ms))
+    head = batch.operation_head(session.session_id, 0, ())
+    operation = batch.encode_operation(head, batch.encode_request(Internal.ATTACH, body))
+    return batch.encode_bundle(2, 1, 1, [operation])
+
+
+def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, client):
+    client.create("/late")
+    served.commit([resume_elsewhere(client)])
+    assert (client.is_cut, client.xids()) == (True, [])
+    assert served.clients.activity.heard == set()
+    assert served.machine.store.get(b"/late") is None
+
+
+def test_a_write_under_an_older_attachment_cuts_its_connection(served, client):
+    client.create("/late")
+    origin = served.clients.origin
+    served.clients.settled(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
+    assert (client.is_cut, client.xids()) == (True, [])
+
+
+@pytest.mark.parametrize("mode", ["off", "upgrade"])
+def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
+    served = Served(local_sessions=mode)
+    old, new = served.attached(), served.client()
+    new.attach(old.session.session_id, old.session.password)
+    served.clients.closed(old.connection)
+    assert served.clients.activity.connections == {old.session.session_id: new.connection}
+    for _ in range(6):
+        served.pass_time(1000, is_led=True)
+        new.exists("/")
+    assert len(new.replies()) == 6
+
+
+def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, client):
+    client.create("/a")
+    origin = served.clients.origin
+    served.clients.settled(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
+    assert (client.xids(), len(origin.pending)) == ([], 1)
+
+
+def test_requests_that_were_parked_behind_a_close_are_dropped(served, client):
+    client.sync()
+    client.send(OpCode.CLOSE_SESSION)
+    client.create("/late")
+    served.pass_barrier()
+    assert len(served.clients.origin.pending) == 1
+
+
+def test_with_many_connections_a_lost_lease_is_still_noticed_in_the_next_tick(served, client):
+    for _ in range(20 * CHECKS_PER_MS):
+        served.client()
+    served.pass_time(1000)
+    served.pass_time(1)
+    assert client.connection.lease_lost_ms == 1001
+
+
+def test_requests_and_replies_stay_counted_after_a_reset_and_a_close(served, client):
+    for end in (Clients.reset_connection_counts, lambda clients: clients.closed(client.connection)):
+        before = served.clients.request_counts()
+        client.exists("/")
+        end(served.clients)
+        after = served.clients.request_counts()
+        assert (after.received, after.sent) == (before.received + 1, before.sent + 1)

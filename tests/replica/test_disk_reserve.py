@@ -162,3 +162,11 @@ def test_a_replica_that_is_gone_has_no_room(ensemble):
     ensemble[short].clients.disk_reserve.looked(space(0.1))
     ensemble.run(3000)
     assert outcome(ensemble, ensemble.leader) == QUOTA_EXCEEDED
+
+
+def test_the_smaller_volume_bounds_the_pending_writes():
+    for data_bytes, log_bytes in ((TIB, 64 * MIB), (64 * MIB, TIB)):
+        reserve = DiskReserve()
+        reserve.looked(Space(data_bytes, data_bytes, 0, 0))
+        reserve.looked_at_log(Space(log_bytes, log_bytes, 0, 0))
+        assert reserve.under_way_bytes_max == MIB

@@ -1,8 +1,17 @@
 """Whose state is wrong when states differ: who is believed, and when."""
 
+from types import SimpleNamespace
+
 import pytest
 
-from coord.replica.divergence import WAIT_MS, DivergenceCheck, StateDiffersError
+from coord.replica.divergence import (
+    ASK_EVERY_MS,
+    WAIT_MS,
+    DivergenceCheck,
+    Reload,
+    StateDiffersError,
+)
+from coord.replica.messages import TreeRequest, decode
 from coord.state.record import HEAD_AT, sealed
 from coord.status.four_letter_words import NOT_SERVING, answer
 from coord.status.status import status_of
@@ -106,3 +115,68 @@ def test_who_fetches_its_state_votes_and_acknowledges_but_never_stands(ensemble,
     ensemble.start(other)
     ensemble.run(5000)
     assert ensemble.leader == other
+
+
+def test_a_second_difference_is_judged_with_the_same_patience_as_the_first():
+    check = compared({3: 7}, {2: 7})
+    check.judge({2, 3}, 0)
+    assert check.wrong == {2: 7}
+    check.compared(2, 8, agrees=True)
+    assert (check.judge({2, 3}, 100), check.wrong) == (0, {})
+    check.compared(2, 9, agrees=False)
+    assert (check.judge({2, 3}, 10 * WAIT_MS), check.wrong) == (0, {})
+    check.compared(3, 9, agrees=True)
+    assert (check.judge({2, 3}, 10 * WAIT_MS), check.wrong) == (0, {2: 9})
+
+
+class Reloading:
+    """The node, links and trees of a replica that reloads; its log holds entries 5 to `last`."""
+
+    base_index, last, flushed = 4, 9, 0
+
+    def __init__(self):
+        self.asked, self.discarded, self.passed_on = [], [], []
+        self.discard, self.snapshot_received = self.discarded.append, self.passed_on.append
+        self.reload = Reload(self, self, self, is_needed=True)
+
+    def abstain(self, *, abstains):
+        self.abstains = abstains
+
+    def holds(self, snapshot):
+        return snapshot.index <= self.last
+
+    def has_stored(self, snapshot):
+        return snapshot.index <= self.flushed
+
+    def send(self, peer, frame):
+        self.asked.append((peer, decode(frame)))
+
+
+def snapshot_at(index):
+    return SimpleNamespace(index=index, name=f"tree-{index}")
+
+
+def test_a_snapshot_is_asked_of_a_leader_twice_a_second_unless_one_is_arriving():
+    replica = Reloading()
+    for now_ms, leader in ((0, 0), (1, 2), (ASK_EVERY_MS, 1), (ASK_EVERY_MS + 1, 3)):
+        replica.reload.tick(now_ms, leader, is_receiving=False)
+    replica.reload.tick(10 * ASK_EVERY_MS, 1, is_receiving=True)
+    assert replica.asked == [(2, TreeRequest(4)), (3, TreeRequest(4))]
+
+
+def test_a_reload_keeps_the_newest_snapshot_of_its_log_until_that_is_flushed():
+    replica = Reloading()
+    reload = replica.reload
+    for index in (7, 8, 10):
+        reload.snapshot_received(snapshot_at(index))
+    assert (replica.discarded, replica.passed_on) == (["tree-7"], [snapshot_at(10)])
+    assert reload.tick(0, 2, is_receiving=False) is None
+    replica.last = 7  # a new leader has truncated the log
+    assert reload.tick(0, 2, is_receiving=False) is None
+    assert replica.discarded == ["tree-7", "tree-8"]
+    reload.snapshot_received(snapshot_at(6))
+    replica.flushed = 6
+    assert (reload.tick(0, 2, is_receiving=False), replica.abstains) == (snapshot_at(6), True)
+    reload.end()
+    reload.snapshot_received(snapshot_at(7))
+    assert (replica.passed_on[-1], replica.abstains) == (snapshot_at(7), False)

@@ -98,3 +98,14 @@ def test_a_window_stays_open_while_the_ensemble_is_idle():
     client.create("/a")
     ensemble.run(500)
     assert {ensemble.node(number).window for number in ensemble.living} == {window} != {0}
+
+
+def test_a_peer_on_a_new_link_allows_nothing_until_it_has_reported():
+    """It may run an older release by now."""
+    ensemble, _client = idle()
+    leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    ensemble[peer].replica._report = lambda: None
+    leader.idleness.link_changed(peer, 0)
+    before = ensemble.node(ensemble.leader)._role._round
+    ensemble.run(1200)
+    assert ensemble.node(ensemble.leader)._role._round - before >= 8

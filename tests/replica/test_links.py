@@ -18,7 +18,15 @@ from coord.replica.links import (
     OutdatedFolderError,
     RemovedError,
 )
-from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, decode, encode
+from coord.replica.messages import (
+    VERSION,
+    Hello,
+    LinkRefusal,
+    PeerMessageError,
+    RefusalGround,
+    decode,
+    encode,
+)
 from coord.state.genesis import FORMAT_LEVEL
 from coord.tasks.faults import Complaints
 
@@ -318,3 +326,26 @@ def test_a_replica_that_is_told_of_its_older_copy_ends():
     link = met.accept(hello(2, 1))
     with pytest.raises(OutdatedFolderError, match="must not vote"):
         met.links.refused(link, refusal)
+
+
+def test_a_handshake_ends_what_was_held_against_a_peer():
+    met = Meeting(3)
+    met.dial(1, LinkRefusal("no", RefusalGround.FOREIGN))
+    met.links.mute.add(1)
+    assert met.dial(1, hello(1, 3)) is not None
+    assert (met.links.refusals, met.links.mute) == ({}, set())
+    assert met.dial(2, LinkRefusal("no", RefusalGround.FOREIGN)) is None  # not all refuse it
+
+
+def test_the_close_of_a_replaced_link_leaves_its_successor():
+    met = Meeting()
+    old, new = met.accept(hello(2, 1)), met.accept(hello(2, 1))
+    met.links.ready[2] = new
+    assert (met.links.lost(old), met.links.ready) == (False, {2: new})
+    assert (met.links.lost(new), met.links.ready) == (True, {})
+
+
+@pytest.mark.parametrize("frame", [b"", b"\xff", b"\x83\0"])
+def test_bytes_that_are_no_message_are_refused_as_such(frame):
+    with pytest.raises(PeerMessageError):
+        decode(frame)

@@ -193,3 +193,27 @@ def test_what_was_under_way_is_refused_once_its_client_was_told_elsewhere_that_i
     assert machine.node_count == nodes
     ensemble.run(8000)
     assert not machine.expirable
+
+
+def test_its_timeout_counts_from_its_last_request_before_its_socket_broke(local):
+    client = local.client()
+    session_id = greeted(client)
+    local.pass_time(1000, is_led=True)
+    local.pass_time(500, is_led=True)
+    client.exists("/")
+    left(client)
+    for duration_ms, lives in ((1000, True), (1000, True), (1999, True), (1000, False)):
+        local.pass_time(duration_ms, is_led=True)
+        assert (session_id in local.clients.admission.local) == lives
+
+
+def test_a_client_that_comes_back_does_not_wait_for_later_writes_of_others(local):
+    client, again, busy = local.client(), local.client(), local.client()
+    session_id = greeted(client)
+    greeted(busy)
+    client.create("/own")
+    again.connect(session_id, left(client).password)
+    local.commit()
+    busy.create("/later")
+    local.pass_time(10, is_led=True)
+    assert again.welcome().session_id == session_id

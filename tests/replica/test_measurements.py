@@ -27,3 +27,20 @@ def test_the_time_without_a_leader_is_measured_until_there_is_one():
     vitals.led_by(2, 5700)
     vitals.led_by(3, 9000)
     assert (vitals.elections.count, vitals.elections.sum_ms) == (3, pytest.approx(700))
+
+
+def test_a_restart_empties_the_recent_durations_and_loses_none():
+    latency = Latency()
+    for count in (1, 2, 3):
+        latency.add(1)
+        latency.add(1000)
+        assert (latency.recent().count, latency.durations().count) == (2, 2 * count)
+        latency.restart()
+
+
+def test_a_digest_is_kept_when_an_entry_passes_a_multiple_of_128_operations(served):
+    measurements = Measurements()
+    for zxid in (200, 255, 256, 383, 700):
+        served.machine._tree.zxid = zxid
+        measurements.applied(served.machine)
+    assert [zxid for zxid, _digest in measurements.digests] == [256, 700]

@@ -182,3 +182,14 @@ def test_short_writes_of_a_client_with_long_identities_count_with_those(served, 
     write = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", b"", -1))
     client.ask([write] * 2000)
     assert MIB < served.clients.origin.pending_bytes < MIB + 8000
+
+
+def test_a_long_request_has_not_stalled_while_its_client_waits_for_this_replica(served):
+    waits, *others = (served.attached() for _ in range(FITTING + 1))
+    waits.create("/unanswered")
+    for client in (waits, *others):
+        served.clients.received(client.connection, LONG[:100])
+    waits.connection.stop()
+    served.clients.back_pressure.check(waits.connection)
+    pass_time(served, STEP_MS + 1)
+    assert (waits.is_cut, others[0].is_cut) == (False, True)

@@ -298,3 +298,48 @@ def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_pro
         assert ensemble.leader == old
     ensemble.run(1000)
     assert len(client.xids()) == 60
+
+
+@pytest.mark.parametrize("lost", [Forward, BarrierRequest])
+def test_a_message_that_is_lost_without_a_sign_is_sent_again_after_two_elections(ensemble, lost):
+    client = ensemble.client(ensemble.followers[0])
+    receivers = ensemble[ensemble.leader].replica._receivers
+    for path in ("/a", "/b"):
+        receiver, receivers[lost] = receivers[lost], lambda _peer, _message: None
+        xid = client.create(path) if lost is Forward else client.sync()
+        ensemble.run(1900)
+        receivers[lost] = receiver
+        assert client.xids() == []
+        ensemble.run(600)
+        assert client.xids() == [xid]
+
+
+def test_a_deposed_leader_drops_the_writes_that_waited_for_an_entry(ensemble):
+    leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    leader.writes.forwarded(peer, Forward(encode_bundle(peer, 1, 1, [b"a write"])))
+    leader.writes.led_by(peer)
+    leader.writes.forwarded(peer, Forward(encode_bundle(peer, 1, 2, [b"a late write"])))
+    leader.writes.led_by(leader.id)
+    last_index = leader.node.last_index
+    leader.writes.go_on(leader.now_ms + 100, leader.applied.index)
+    assert leader.node.last_index == last_index
+
+
+def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
+    ensemble = ServedEnsemble.led(3, flush_every=1)
+    writer, behind = ensemble.client(ensemble.leader), ensemble[ensemble.followers[0]].replica
+    early, machine = ensemble.client(behind.id), behind.machine
+    early.create("/own")
+    ensemble.network.partition({(ensemble.leader, behind.id)})
+    for number in range(30):
+        writer.create(f"/{number}")
+        ensemble.run(100)
+    ensemble.network.break_link(ensemble.leader, behind.id)
+    ensemble.network.mend()
+    ensemble.until(lambda: behind.machine is not machine)
+    assert (early.is_cut, len(behind.origin.pending)) == (True, 0)
+    ensemble.until(lambda: behind.serves)
+    reader = ensemble.client(behind.id)
+    for path in ("/own", "/29"):
+        reader.exists(path)
+    assert [error for _xid, error, _body in reader.replies()] == [0, 0]

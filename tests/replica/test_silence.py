@@ -92,3 +92,10 @@ def test_a_hello_that_another_link_has_overtaken_ends_no_replica():
     links.refused(late, LinkRefusal("older copy", RefusalGround.OUTDATED))
     assert late.transport.closed
     assert not links.refusals
+
+
+def test_a_frame_that_stops_arriving_excuses_its_link_only_once():
+    watched = Watched(serves=False)
+    watched.link.is_arriving = True
+    watched.wait(2 * ELECTION_MS)
+    assert len(watched.silent_at) == 1

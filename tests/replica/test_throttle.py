@@ -4,7 +4,7 @@ import pytest
 
 from coord.replica.driver import ClientLimits
 from coord.replica.local_sessions import OFF, UPGRADE
-from coord.replica.throttle import Throttle
+from coord.replica.throttle import CHECKS_PER_TICK, AbandonedSessions, Throttle
 from tests.replica.served import Served, ServedClient, limited
 
 KNOWN = 7
@@ -84,3 +84,20 @@ def test_a_session_that_was_left_counts_until_it_is_resumed_or_ends(served, how)
     for _ in range(6):
         served.pass_time(1000, is_led=True)
     assert served.attached().session.timeout_ms
+
+
+def test_a_session_that_is_abandoned_again_counts_once_for_its_newest_host():
+    abandoned = AbandonedSessions(2)
+    abandoned.add(KNOWN, 1, "old")
+    abandoned.add(KNOWN, 2, "new")
+    assert (abandoned.admits("old"), abandoned.admits("new")) == (True, False)
+    assert abandoned.next_to_check() == [(KNOWN, 2)]
+
+
+def test_very_many_abandoned_sessions_are_all_checked_in_turn():
+    abandoned, count = AbandonedSessions(10_000), CHECKS_PER_TICK + 1
+    for session_id in range(count):
+        abandoned.add(session_id, 1, "host")
+    for _ in range(2):
+        first, second = abandoned.next_to_check(), abandoned.next_to_check()
+        assert (len(first), len({*first, *second})) == (CHECKS_PER_TICK, count)

@@ -8,7 +8,9 @@ from coord.consensus.log import LogPosition
 from coord.replica import transfers as module
 from coord.replica.messages import SnapshotAnswer, SnapshotChunk, SnapshotOffer, decode
 from coord.replica.transfers import GIVE_UP, TransferBrokenError, Transfers
+from tests.operations.server import configuration
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.served import SETTINGS
 
 PEER = 2
 
@@ -211,3 +213,89 @@ def test_a_tree_arrives_over_as_many_links_as_it_takes():
         ensemble.run(40, ensemble.is_level)
     assert ensemble.counts["link"] > 10
     assert ensemble.counts["snapshot sent"] == 1
+
+
+class Receiver:
+    """The links and trees of a replica that receives; chunks other than b"bad" are intact."""
+
+    name = "tree"
+
+    def __init__(self, leader):
+        self.said, self.trees, self.abandoned = [], [], 0
+        self.snapshot_received = self.trees.append
+        self.transfers = Transfers(leader, self, self, self)
+
+    def send(self, peer, frame):
+        self.said.append((peer, decode(frame).number))
+
+    def receive(self):
+        return self
+
+    def feed(self, chunk, done):
+        done(chunk != b"bad")
+
+    def finish(self, done):
+        done(True)
+
+    def abandon(self):
+        self.abandoned += 1
+
+    def hear(self, peer, *messages):
+        for message in messages:
+            self.transfers.received(peer, message)
+
+
+OFFER = SnapshotOffer(1, 1, 100, 1, 7, configuration(SETTINGS, (1,)))
+
+
+@pytest.mark.parametrize(
+    "chunk", [SnapshotChunk(1, 0, True, b"bad"), SnapshotChunk(1, 1, True, b"")]
+)
+def test_a_damaged_or_missing_chunk_ends_a_transfer_and_removes_its_tree(leader, chunk):
+    receiver = Receiver(leader)
+    receiver.hear(1, OFFER, chunk)
+    assert (receiver.said, receiver.abandoned, receiver.trees) == ([(1, GIVE_UP)], 1, [])
+    assert receiver.transfers.incoming == (0, 0)
+
+
+def test_a_restarted_sender_may_reuse_the_number_of_a_complete_transfer(leader):
+    receiver, last = Receiver(leader), SnapshotChunk(1, 0, True, b"")
+    receiver.hear(1, OFFER, last, last)  # the first answer was lost
+    assert (receiver.said, len(receiver.trees)) == ([(1, 0), (1, 0)], 1)
+    receiver.hear(1, OFFER, SnapshotChunk(1, 0, False, b"bad"), SnapshotChunk(1, 1, True, b""))
+    assert receiver.said[2:] == [(1, GIVE_UP), (1, GIVE_UP)]
+
+
+def test_a_waiting_offer_goes_with_its_link(leader):
+    """Else the receiver would be impatient with the sender that is left."""
+    receiver = Receiver(leader)
+    receiver.hear(1, OFFER)
+    receiver.hear(3, OFFER)
+    receiver.transfers.peer_lost(3)
+    for now_ms in (100, 60_000):
+        receiver.transfers.tick(now_ms)
+    assert (receiver.transfers.is_receiving, receiver.said) == (True, [])
+
+
+def test_a_waiting_offer_is_refused_after_two_minutes_or_when_the_tree_is_complete(leader):
+    receiver = Receiver(leader)
+    receiver.hear(1, OFFER)
+    receiver.hear(3, OFFER)
+    for now_ms, said in ((module.OFFER_MS_MAX, []), (module.OFFER_MS_MAX + 1, [(3, GIVE_UP)])):
+        receiver.transfers.tick(now_ms)
+        assert receiver.said == said
+    receiver.hear(3, OFFER)
+    receiver.hear(1, SnapshotChunk(1, 0, True, b""))
+    assert receiver.said[1:] == [(1, 0), (3, GIVE_UP)]
+
+
+@pytest.mark.parametrize("answer", [0, GIVE_UP])
+def test_a_transfer_that_is_over_gives_its_view_of_the_tree_back(transfers, stock, answer):
+    closed, view = [], tree(100)
+    view.close = lambda: closed.append(True)
+    stock.export = lambda _least_index: view
+    transfers.send(PEER, 1)
+    transfers.received(PEER, SnapshotAnswer(2, answer))  # of another transfer
+    assert not closed
+    transfers.received(PEER, SnapshotAnswer(1, answer))
+    assert closed

@@ -1,0 +1,97 @@
+"""A connection's own accounts: what it holds, and for how long its client has been slow."""
+
+import pytest
+
+from coord.replica import outbox
+from coord.replica.connections import Connection, InFlightRequest
+from coord.replica.outbox import FINISH_MS, NOWHERE, SlicedReplies
+from coord.wire.opcodes import OpCode
+
+TIMEOUT_MS = 3000
+
+
+@pytest.fixture
+def connection() -> Connection:
+    made = Connection(NOWHERE, "10.0.0.1:999", (), 0)
+    made.ask_for_session(TIMEOUT_MS, 0, read_only=False)
+    return made
+
+
+def long_reply():
+    yield
+    return [bytes(1000)]
+
+
+def test_a_long_reply_raises_the_limit_of_unsent_bytes_until_all_is_sent(connection):
+    sliced, limit = SlicedReplies(), connection.outbox_bytes_max
+    sliced.begin(connection, long_reply())
+    sliced.make_slice()
+    connection.sent(1)
+    assert connection.outbox_bytes_max == limit + 1000
+    connection.sent(0)
+    assert connection.outbox_bytes_max == limit
+
+
+def test_only_what_is_held_behind_one_long_reply_can_be_too_much(connection, monkeypatch):
+    monkeypatch.setattr(outbox, "OUTBOX_BYTES_MAX", 100)
+    sliced = SlicedReplies()
+    for size in (100, 100, 101):
+        assert not connection.cut
+        sliced.begin(connection, long_reply())
+        connection.write(bytes(size))
+        sliced.make_slice()
+    assert (connection.cut, connection.fault) == (True, "events pile up behind a long reply")
+    assert not sliced
+
+
+def test_a_client_is_stuck_only_since_it_last_read_something(connection):
+    connection.write(bytes(100))
+    assert [connection.stuck_for(1000) for _ in range(2)] == [1000, 2000]
+    connection.sent(100)
+    assert connection.stuck_for(1000) == 3000
+    connection.sent(99)
+    assert [connection.stuck_for(1000) for _ in range(2)] == [0, 1000]
+
+
+def test_a_client_has_ten_seconds_to_read_its_last_reply(connection):
+    connection.write(b"last")
+    connection.finish()
+    times_ms = (500, 500 + FINISH_MS, 501 + FINISH_MS)
+    assert [connection.is_overdue(at, has_lease=True) for at in times_ms] == [False, False, True]
+
+
+def test_each_loss_of_the_lease_is_timed_by_itself(connection):
+    for lost_ms in (1000, 60_000):
+        times_ms = (lost_ms, lost_ms + 2000, lost_ms + 2001)
+        overdue = [connection.is_overdue(at, has_lease=False) for at in times_ms]
+        assert overdue == [False, False, True]
+        assert not connection.is_overdue(lost_ms + 2002, has_lease=True)
+
+
+def test_the_longest_write_is_that_of_the_present_queue(connection):
+    for sizes in ((10, 5000, 20), (30,)):
+        for size in sizes:
+            request = InFlightRequest(connection, 1, OpCode.SET_DATA, 0, size)
+            request.reply = b""
+            connection.add(request)
+        assert connection.longest_write == max(sizes)
+        assert connection.next_read(0) is None
+        assert connection.queue_bytes == 0
+
+
+def test_in_each_pause_a_client_is_heard_when_its_backlog_grows(client):
+    connection = client.connection
+    for backlog in (5000, 10):
+        connection.pause()
+        client.unread = backlog
+        assert [connection.is_heard() for _ in range(2)] == [True, False]
+        connection.read_on()
+        assert not connection.is_heard()
+
+
+def test_a_connection_is_paused_until_its_last_stop_is_lifted(connection):
+    connection.stop()
+    connection.stop()
+    for is_paused in (True, False):
+        connection.lift_stop()
+        assert connection.over_budget == is_paused
