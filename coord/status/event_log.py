@@ -291,7 +291,7 @@ class EventLog:
         return HOPELESS if is_without and not are_there and RESCUE not in writes.text else told
 
     def _newer_rules(self) -> Line:
-        """What an upgrade ends with: see `raise_level` in `coord.replica.changes`."""
+        """What an upgrade ends with: see `Changes.raise_level` in `coord.replica.changes`."""
         before, self._level = self._level, max(self._level, self._replica.links.level)
         if 0 < before < self._level:
             self._rules = Line(

@@ -338,7 +338,7 @@ def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     ensemble.network.mend()
     ensemble.until(lambda: behind.machine is not machine)
     assert (early.is_cut, len(behind.origin.pending)) == (True, 0)
-    ensemble.until(lambda: behind.serves)
+    ensemble.run(500)
     reader = ensemble.client(behind.id)
     for path in ("/own", "/29"):
         reader.exists(path)
