@@ -29,9 +29,6 @@ from typing import Final
 
 from coord.frozen import define
 
-NO_CLOCK: Final = 1 << 62
-"""Later than any time, so that the next report cannot look like the end of a pause."""
-
 
 @define
 class _Watched:
@@ -123,8 +120,6 @@ class SessionExpiry:
         The home may have answered its sessions up to its last report, so they count as heard then.
         """
         known = self._homes.get(home)
-        if known is not None:
-            known.sent_ms = NO_CLOCK
         for watched in self._sessions.values():
             if watched.home == home:
                 watched.touched_ms = -1

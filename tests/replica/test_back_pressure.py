@@ -238,6 +238,8 @@ def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
         client.ask([get(xid) for xid in range(COUNT)])
     first.take()
     assert list(served.clients.back_pressure.waiting) == [second.connection, first.connection]
+    served.clients.closed(second.connection)
+    assert list(served.clients.back_pressure.waiting) == [first.connection]
 
 
 def test_costly_reads_have_their_time_anew_in_each_round(served, client):

@@ -384,6 +384,7 @@ def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
         served.pass_time(1000, is_led=True)
         new.exists("/")
     assert len(new.replies()) == 6
+    assert (old.session.session_id in served.clients.admission.local) == (mode == "upgrade")
 
 
 def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, client):
