@@ -56,7 +56,7 @@ class MemoryProcess(VirtualProcess):
         self.disk = disk = ensemble.disks[number]
         self._ensemble = ensemble
         self._timeline = ensemble.network.timeline
-        self._inbox: list[tuple[Callable[..., Any], tuple[Any, ...]]] = []
+        self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._unwritten: list[Persist] = []
         disk.start += 1
         node = attrs.evolve(ensemble.settings, id=number, disk_id=disk.disk_id)
@@ -89,7 +89,7 @@ class MemoryProcess(VirtualProcess):
         """Hand a warning to the ensemble."""
         self._ensemble.warn(self.id, line)
 
-    def input(self, handler: Callable[..., object], *arguments: Any) -> None:
+    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
         """Queue a call for the next round."""
         if self.is_up:
             self._inbox.append((handler, arguments))

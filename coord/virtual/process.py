@@ -36,7 +36,7 @@ class VirtualProcess(ABC):
         self.clients, self.node = self.replica.clients, self.replica.node
 
     @abstractmethod
-    def input(self, handler: Callable[..., object], *arguments: Any) -> None:
+    def input(self, handler: Callable[..., None], *arguments: Any) -> None:
         """Queue a call for the next round."""
 
     @abstractmethod

@@ -110,6 +110,7 @@ def main() -> int:
     plans = [(part, PARTS[part].draw_plan(seed)) for seed in range(first, last) for part in parts]
     plans = [(part, plan) for part, plan in plans if plan.is_fast or not options.fast]
     gc.freeze()  # what was imported is no garbage, and looking at it takes a fifth of the time
+    gc.set_threshold(50_000, 20, 20)  # as the server does
     counts: Counter[str] = Counter()
     failures: list[int] = []
     answered = 0
