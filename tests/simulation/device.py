@@ -18,14 +18,20 @@ from pathlib import Path
 from typing import Any
 
 import lmdb
+import pytest
 
 from tests.simulation.disk import Crash
+from tests.systems.stubs import LIKE
 
 MEMORY = Path("/dev/shm")
 PAGE = 4096
 SECTOR = 512
 META_BYTES = 2 * PAGE
 """An LMDB file begins with two pages that name its states."""
+
+needs_device = pytest.mark.skipif(
+    not MEMORY.is_dir() or LIKE in os.environ, reason="the simulated device needs Linux"
+)
 
 Names = dict[str, int]
 Inodes = dict[int, bytes | Names]

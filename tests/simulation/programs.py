@@ -46,6 +46,10 @@ class Program:
         self._names += 1
         return f"{self._names:04}"
 
+    def padding(self) -> bytes:
+        """Data for a znode: none, several pages, or too much for the write-ahead file."""
+        return b"x" * self.rng.choices((0, 3000, 9000, 70_000), (12, 3, 3, 1))[0]
+
     async def work(self, user, zk: client.Client) -> None:
         while not self.is_over:
             await self._try(user, zk)
@@ -153,7 +157,7 @@ class Locking(Program):
         try:
             async with zk.transaction() as transaction:
                 await self.protect(zk, held, transaction)
-                transaction.create(path)
+                transaction.create(path, self.padding())
         except (client.NoNode, client.BadVersion, client.StaleToken, client.LockLost):
             self._written[path] = False
         else:
@@ -210,7 +214,7 @@ class Queueing(Program):
     async def _finish(self, claim) -> None:
         try:
             async with claim.finish() as transaction:
-                transaction.create(f"/done-{claim.data.decode()}")
+                transaction.create(f"/done-{claim.data.decode()}", self.padding())
         except client.NodeExists:
             require(False, f"55: entry {claim.data} is finished twice")
 
@@ -241,7 +245,7 @@ class Adding(Program):
 
 
 class Caching(Program):
-    """Each client writes rising numbers to znodes of its own, and caches those of all."""
+    """Each client writes rising numbers to its own znodes, toggles a flag, and caches all."""
 
     def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
         super().__init__(rng, counts)
@@ -273,11 +277,20 @@ class Caching(Program):
         name, number = f"{user.number}-{self.rng.randrange(2)}", self.new_name().encode()
         await zk.put(f"/cached/{name}", number)
         self._acknowledged[name] = number
+        await self._toggle(zk, f"flag-{user.number}")
         self._look(user)
         if not self.is_over and self.rng.random() < 0.3:
             before = dict(self._acknowledged)
             await self._caches[user].sync()
             self.require(_includes(self._look(user), before), "57: a cache is behind after sync")
+
+    async def _toggle(self, zk: client.Client, name: str) -> None:
+        if name in self._acknowledged:
+            await zk.delete(f"/cached/{name}", idempotent=True)
+            del self._acknowledged[name]
+        else:
+            await zk.put(f"/cached/{name}", b"")
+            self._acknowledged[name] = b""
 
     async def audit(self, zk: client.Client) -> None:
         for name, number in self._acknowledged.items():
@@ -288,4 +301,5 @@ class Caching(Program):
 
 
 def _includes(newer: dict[str, bytes], older: dict[str, bytes]) -> bool:
+    """Flags are empty, so their coming and going does not count here."""
     return all(newer.get(name, b"") >= number for name, number in older.items())

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.ensemble.commands import run_python
+from tests.simulation.device import needs_device
 from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.run import Run
 
@@ -25,6 +26,7 @@ def test_a_seed_has_one_trace_whatever_strings_hash_to_and_compiled_or_not():
     assert said.splitlines()[: len(lines)] == lines
 
 
+@needs_device
 @pytest.mark.parametrize("seed", range(len(PROGRAMS)))
 def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
     run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B
@@ -33,6 +35,7 @@ def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
     assert run.world.counts["premise 59"] == run.plan.clients
 
 
+@needs_device
 def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
     run = LibraryRun.of(3, is_traced=True)
     run.to_the_end()

@@ -55,3 +55,10 @@ def a_write_whose_reply_is_lost_is_repeated(patch: pytest.MonkeyPatch) -> None:
     marks = count()
     mark = property(lambda operation: f"{operation.folder}/op-{next(marks)}")
     patch.setattr(once.Operation, "mark", mark)
+
+
+def a_put_whose_reply_is_lost_counts_as_done(patch: pytest.MonkeyPatch) -> None:
+    async def look(_operation: once.Operation, _lost: Exception) -> once.Done:
+        return once.Done(b"", 0)
+
+    patch.setattr(once.Operation, "_look", look)

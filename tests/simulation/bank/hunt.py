@@ -100,6 +100,7 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     client.a_fence_forgets_its_token: _runs(programs.Fencing),
     client.a_cache_misses_a_gap: _runs(programs.Caching),
     client.a_write_whose_reply_is_lost_is_repeated: _runs(programs.Adding),
+    client.a_put_whose_reply_is_lost_counts_as_done: _runs(programs.Queueing),
 }
 """What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
 

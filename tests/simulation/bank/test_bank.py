@@ -3,7 +3,8 @@
 import pytest
 
 from tests.simulation.bank import changes, disks, quorums, replicas
-from tests.simulation.bank.hunt import BANK, hunt
+from tests.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
+from tests.simulation.device import needs_device
 
 FIRST_SEED = {
     quorums.election_quorum_one_short: 1003,
@@ -46,7 +47,10 @@ def test_the_bank_has_what_its_modules_hold():
     assert set(FIRST_SEED) < set(BANK)
 
 
-@pytest.mark.parametrize("bug", BANK, ids=lambda bug: bug.__name__)
+CASES = [pytest.param(bug, marks=needs_device if bug in OF_LIBRARY_RUNS else ()) for bug in BANK]
+
+
+@pytest.mark.parametrize("bug", CASES, ids=lambda bug: bug.__name__)
 def test_a_known_bug_is_found(bug):
     """A rule broken in the real code is seen by what watches the simulation."""
     first = FIRST_SEED.get(bug, 0)
