@@ -10,6 +10,7 @@ import os
 import random
 import re
 import shutil
+import stat
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -34,7 +35,8 @@ needs_device = pytest.mark.skipif(
 )
 
 Names = dict[str, int]
-Inodes = dict[int, bytes | Names]
+Data = bytes | bytearray
+Inodes = dict[int, Data | Names]
 """The content of each file and folder, by inode number."""
 
 
@@ -68,10 +70,13 @@ class Device:
         if self._cuts():
             self._fail_in_flush(self._cached())
         status = os.fstat(descriptor)
-        try:
-            self._durable[status.st_ino] = os.pread(descriptor, status.st_size, 0)
-        except IsADirectoryError:
+        if stat.S_ISDIR(status.st_mode):
             self._durable[status.st_ino] = {e.name: e.inode() for e in os.scandir(descriptor)}
+            return
+        copy = self._durable.get(status.st_ino)
+        if not isinstance(copy, bytearray) or len(copy) != status.st_size:  # new memory is slow
+            copy = self._durable[status.st_ino] = bytearray(status.st_size)
+        os.preadv(descriptor, [copy], 0)
 
     def commit(self, file: Path) -> None:
         """Flush as LMDB's synchronous commit does: the data pages first, then the meta page."""
@@ -137,7 +142,7 @@ class Device:
         _write_out(self.path, root, left, moved)
         self._durable = {
             moved.get(inode, inode): content
-            if isinstance(content, bytes)
+            if isinstance(content, Data)
             else {name: moved.get(each, each) for name, each in content.items()}
             for inode, content in self._durable.items()
         }
@@ -163,7 +168,7 @@ class Device:
         inodes = [self.path.stat().st_ino]
         for inode in inodes:
             new = cached.get(inode, self._durable.get(inode))
-            if isinstance(new, bytes):
+            if isinstance(new, Data):
                 left[inode] = self._pages_left(self._durable.get(inode, b""), new, kept_share)
             elif new is not None:
                 left[inode] = self._names_left(self._durable.get(inode, {}), new, kept_share)
@@ -202,7 +207,7 @@ def _write_out(path: Path, inode: int, inodes: Inodes, moved: dict[int, int]) ->
     content = inodes.get(inode)
     if content is None:
         return
-    if isinstance(content, bytes):
+    if isinstance(content, Data):
         path.write_bytes(content)
     else:
         path.mkdir()
