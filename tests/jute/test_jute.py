@@ -189,3 +189,15 @@ class Mistaken:
 def test_a_class_that_cannot_be_a_record_is_a_type_error_at_its_first_use(cls):
     with pytest.raises(TypeError):
         jute.decode(cls, b"")
+
+
+@attrs.frozen
+class WithTrailingLong:
+    first: jute.Int
+    last: jute.TrailingLong = 0
+
+
+@pytest.mark.parametrize(("last", "size"), [(0, 4), (-5, 12)])
+def test_a_trailing_long_takes_bytes_only_if_it_is_not_zero(last, size):
+    record = WithTrailingLong(1, last)
+    assert jute.decode(WithTrailingLong, jute.encode(record)) == (record, size)

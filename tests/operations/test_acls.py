@@ -2,6 +2,12 @@
 
 import attrs
 
+from coord.operations.context import Login
+from coord.state.passwords import digest_id
+from coord.state.permissions import SUPER
+from coord.wire.numbers import OpCode
+from coord.wire.records import Id
+from coord.wire.requests import SaslRequest
 from tests.operations.server import SETTINGS
 from tests.operations.shell import MachineShell, answers
 
@@ -97,3 +103,32 @@ def test_a_connection_gathers_only_so_many_identities_and_auth_stands_for_what_a
     answers += [shell.one(f"auth digest user{i}:x") for i in range(20, 110)]
     assert (answers[0], answers[-1]) == ("", "-115")
     assert shell.one(f"2: auth digest {'u' * 9000}:x") == "-115"
+
+
+class OneStepLogin(Login):
+    """Proves the user that its first token names."""
+
+    def __init__(self, token: bytes) -> None:
+        self.user = token.decode()
+
+    def step(self, token):
+        return None, self.user
+
+
+def test_each_login_starts_anew_and_only_a_named_user_becomes_the_super_user():
+    shell = MachineShell()
+    shell.server.machine.admit_logins(OneStepLogin)
+    shell.server.machine.know_super(None, frozenset({Id("sasl", "root")}))
+    client = shell.connection(1)
+    for user, is_super in (("bob", False), ("root", True)):
+        client.ask(OpCode.SASL, SaslRequest(user.encode()))
+        assert Id("sasl", user) in client.caller.identities
+        assert (SUPER in client.caller.identities) == is_super
+
+
+def test_the_super_user_of_a_replicas_file_counts_only_while_the_ensemble_has_none():
+    for of_ensemble, is_super in ((None, True), (SETTINGS.super_digest, False)):
+        shell = MachineShell(attrs.evolve(SETTINGS, super_digest=of_ensemble))
+        shell.server.machine.know_super(digest_id(b"root:old"))
+        shell.run("auth digest root:old")
+        assert (SUPER in shell.connection(1).caller.identities) == is_super

@@ -4,10 +4,12 @@ import attrs
 import pytest
 
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.operations.ensemble import configuration_text
+from coord.operations.context import Backups
+from coord.operations.ensemble import configuration_text, server_line
 from coord.state.genesis import FORMAT_LEVEL
+from coord.wire.errors import NoAuth
 from coord.wire.numbers import OpCode
-from coord.wire.requests import PingRequest, ReconfigRequest
+from coord.wire.requests import EntriesReply, EntriesRequest, PingRequest, ReconfigRequest
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, configuration, error_of
 from tests.operations.shell import MachineShell
 
@@ -69,3 +71,35 @@ def test_a_later_configuration_is_a_change_of_its_node():
     assert shell.run("stat /zookeeper/config version,aversion,mzxid,mtime") == "-1 -1 3 5"
     assert shell.run("ttl:5 /t 10") == "-6"
     assert shell.run("get /a") == "x"
+
+
+def test_an_election_port_never_equals_the_peer_port_after_a_move():
+    member = EnsembleMember(9, 1, MemberRole.VOTER, "a:4000", "")
+    assert server_line(member, 4000) == "a:4000:5000:participant"
+
+
+def test_the_size_of_the_data_follows_the_text_of_the_configuration():
+    machine = MachineShell().server.machine
+    before = machine.data_bytes
+    machine.configure(configuration(ids=(1,)), TIME_MS)
+    assert machine.data_bytes < before
+    machine.configure(configuration(), TIME_MS)
+    assert machine.data_bytes == before
+
+
+class OneEntryBackups(Backups):
+    def piece(self, caller, number, *, is_super):
+        return b""
+
+    def entries(self, after, rehearsed_s=0):
+        return EntriesReply(7, (b"secret",))
+
+
+def test_only_a_super_user_reads_the_log_even_if_the_ensemble_has_none():
+    shell = MachineShell(attrs.evolve(SETTINGS, super_digest=None))
+    shell.server.machine.offer_backups(OneEntryBackups())
+    shell.server.machine.know_super(SETTINGS.super_digest)
+    with pytest.raises(NoAuth):
+        shell.connection(1).ask(OpCode.ENTRIES, EntriesRequest(0))
+    shell.run("auth digest super:test")
+    assert shell.connection(1).ask(OpCode.ENTRIES, EntriesRequest(0)).entries == (b"secret",)

@@ -296,3 +296,12 @@ def test_the_time_of_the_state_follows_a_clock_that_is_set_back_by_the_newer_rul
     for entry_ms in (9, 4):
         machine.apply(batch.encode_entry(TIME_MS + entry_ms, []), RecordingAudience())
     assert machine.time_ms == TIME_MS + time_ms
+
+
+@pytest.mark.parametrize(("level", "left"), [(1, "0"), (7, "-101")])
+def test_only_at_level_1_a_reap_checks_the_time_of_day(level, left):
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=level))
+    shell.run("ttl:5 /t 1000")
+    zxid = shell.server.machine.zxid
+    shell.server.reap(b"/t", zxid, zxid)
+    assert shell.run("exists /t") == left

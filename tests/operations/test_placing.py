@@ -107,3 +107,9 @@ def test_the_counts_and_the_digest_are_right(shell):
     placed = machine.data_bytes
     shell.run("delete /a/b/c; delete /a/b; delete /a")
     assert placed - machine.data_bytes == len("/a/a/b/a/b/c") + 3 * len("here")
+
+
+@pytest.mark.parametrize("field", ["mzxid", "pzxid"])
+def test_the_next_zxid_is_above_all_that_a_placed_stat_shows(shell, field):
+    place(shell, "/a", stat=attrs.evolve(THERE, **{field: 0x900}))
+    assert shell.run("create2 /b") == f"/b {0x901}"

@@ -1,11 +1,12 @@
 """Sessions: attached, taken over, closed, expired."""
 
+import attrs
 import pytest
 
-from coord.operations.sessions import AttachRequest
-from coord.state.sessions import password_of
+from coord.operations.sessions import Attached, AttachRequest
+from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.errors import SessionExpired
-from tests.operations.server import SETTINGS, LoneReplica
+from tests.operations.server import SETTINGS, LoneReplica, MachineClient
 from tests.operations.shell import MachineShell
 
 
@@ -80,3 +81,18 @@ def test_a_close_deletes_the_ephemeral_nodes_in_order_of_their_paths_then_ends()
 )
 def test_who_has_lost_a_session_can_neither_write_nor_end_it(script, answer):
     assert MachineShell().run(script) == answer
+
+
+@pytest.mark.parametrize(
+    ("level", "command", "answer"),
+    [
+        (7, "create /a", "/a"),
+        (7, "create:1 /a", "-120"),
+        (7, "close", "-112"),
+        (1, "create /a", "-112"),
+    ],
+)
+def test_a_local_session_writes_but_owns_nothing(level, command, answer):
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=level))
+    shell.connections[2] = MachineClient(shell.server, Attached(LOCAL_IDS[0], 0, 4000, b""))
+    assert shell.run(f"2: {command}") == answer

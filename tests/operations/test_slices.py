@@ -12,8 +12,15 @@ from coord.operations import batch
 from coord.operations.machine import StateMachine
 from coord.operations.multi import CHANGED_BYTES_MAX
 from coord.operations.refounding import refound
-from coord.operations.sessions import AttachRequest, CountedRequest, Internal, SweepRequest
-from coord.operations.slices import BUDGET, SLICE_PATHS, Budget
+from coord.operations.sessions import (
+    AttachRequest,
+    CountedRequest,
+    Internal,
+    SweepRequest,
+    UpgradeRequest,
+)
+from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
+from coord.state.dict_store import ListedValues
 from coord.state.genesis import EIGHTH_RULES
 from coord.state.reaping import ROWS_MAX
 from coord.state.store import Table
@@ -382,3 +389,80 @@ def test_a_look_for_what_has_lived_too_long_passes_emptied_containers_by():
     shell.store.calls.clear()
     assert [each[0] for each in shell.machine.reapable(TIME_MS + 5000, 9, emptied=False)] == [b"/t"]
     assert shell.store.calls.total() < 5
+
+
+def test_each_entry_has_a_new_budget_for_quotas():
+    shell = owning(7)
+    for _ in range(3):
+        shell.entry([f"create {QUOTA}", f"create {LIMITS}", f"create {STATS}"])
+        assert shell.run(f"get {STATS}") == "count=8,bytes=8"
+        shell.entry([f"delete {STATS}", f"delete {LIMITS}", f"delete {QUOTA}"])
+
+
+def test_the_pieces_of_a_split_entry_share_its_budget():
+    whole, split = SlicingShell(), SlicingShell()
+    for shell in (whole, split):
+        shell.entry(f"{who}: create:1 /{who}-{n}" for who in (1, 2) for n in range(8))
+    whole.entry(["1: close", "2: close"])
+    split.entry(["1: close"])
+    bundle = batch.encode_bundle(1, 1, split.server.n + 1, [split.operation("2: close")])
+    split.machine.apply(batch.encode_entry(TIME_MS, [bundle]), RecordingAudience(), goes_on=True)
+    assert split.machine.digest == whole.machine.digest
+
+
+def test_no_upgrade_revives_a_session_that_is_still_ending():
+    shell = owning(25)
+    shell.run("close")
+    with pytest.raises(SessionExpired):
+        shell.server.internal(Internal.UPGRADE, UpgradeRequest(1, 4000))
+
+
+def test_origins_count_from_1_again_after_a_restore():
+    shell = owning(3)
+    refound(shell.store, Configuration.decode(configuration()), TIME_MS)
+    shell.restart()
+    shell.server.n = 0
+    assert shell.run("2: create /b") == "/b"
+
+
+def test_a_restart_does_not_count_deep_descendants_again():
+    kept, restarted = SlicingShell(), SlicingShell()
+    restarted.restart()
+    for shell in (kept, restarted):
+        shell.entry(f"create {'/a' * depth}" for depth in range(1, COUNTED_DEPTH + 5))
+    assert restarted.machine.digest == kept.machine.digest
+
+
+# Listings.
+
+
+class TrackedListing(ListedValues):
+    is_open = True
+
+    def close(self) -> None:
+        self.is_open = False
+
+
+@pytest.mark.parametrize("children", [FEW_NAMES + 1, SLICE_NAMES + 1])
+def test_a_listing_sets_its_watch_and_is_closed_even_if_its_client_leaves(children):
+    shell, listings = SlicingShell(), []
+    shell.entry(["create /a", *(f"create /a/{n}" for n in range(children))])
+
+    def listing(path):
+        listings.append(TrackedListing(shell.store.children(path)))
+        return listings[-1]
+
+    shell.store.listing = listing
+    opcode, request, _ = read("lsw", ["/a"])
+    body = shell.connection(1).ask_bytes(opcode, jute.encode(request))
+    if children > SLICE_NAMES:
+        next(body)
+        body.close()
+    assert [each.is_open for each in listings] == [False]
+    assert shell.run("delete /a/0; events") == "children /a"
+
+
+def test_a_multi_read_counts_child_names_against_its_limit():
+    shell = owning(SLICE_NAMES // 10)
+    assert shell.run("multiread " + " + ".join(["ls /a"] * 9)) != "-5"
+    assert shell.run("multiread " + " + ".join(["ls /a"] * 10)) == "-5"

@@ -4,13 +4,14 @@ from collections import Counter
 
 import pytest
 
+from coord import jute
 from coord.operations import table
 from coord.operations.sessions import Internal
 from coord.operations.table import RequestKind, kind_of
 from coord.wire.errors import Unimplemented
-from coord.wire.multi import READS, WRITES
+from coord.wire.multi import READS, WRITES, MultiOperation, MultiRequest
 from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
-from tests.operations.shell import MachineShell
+from tests.operations.shell import MachineShell, read
 
 
 def test_every_operation_has_exactly_one_row():
@@ -33,3 +34,24 @@ def test_no_client_may_ask_for_it(opcode):
         machine.check(opcode, bytes(100))
     with pytest.raises(Unimplemented):
         machine.answer(shell.connection(1).caller, opcode, bytes(100))
+
+
+@pytest.mark.parametrize(
+    ("write", "takes_room", "wants_owner"),
+    [
+        ("create /a", True, False),
+        ("create2:3 /a", True, True),
+        ("container:1 /a", True, False),
+        ("delete /a", False, False),
+        ("check /a + delete /a", False, False),
+        ("delete /a + set /b x", True, False),
+        ("delete /a + create:1 /a", True, True),
+    ],
+)
+def test_a_multi_needs_what_any_of_its_parts_needs(write, takes_room, wants_owner):
+    parts = [read(verb, words)[:2] for verb, *words in map(str.split, write.split(" + "))]
+    multi = OpCode.MULTI, MultiRequest(tuple(MultiOperation(*part) for part in parts))
+    opcode, request = multi if len(parts) > 1 else parts[0]
+    frame = bytes(8) + jute.encode(request)
+    assert table.takes_room(opcode, frame) == takes_room
+    assert table.wants_owner(opcode, frame) == wants_owner

@@ -34,3 +34,7 @@ def test_settings_have_the_bytes_of_older_releases_unless_they_name_an_algorithm
     named = settings.with_digest_algorithms(("SHA3-256",)).with_election_port(9, None)
     assert (named.election_port_of, named.digest_algorithms) == ({10: 4}, ("SHA3-256",))
     assert named.with_digest_algorithms(("SHA-1",)).with_election_port(10, None) == OLD
+
+
+def test_an_algorithm_that_is_named_twice_counts_once():
+    assert algorithms_in("sha, SHA3-256,SHA-1") == ("SHA-1", "SHA3-256")

@@ -101,3 +101,11 @@ def test_a_credential_need_not_be_text_and_a_certificate_needs_none():
 def test_other_ways_to_show_who_one_is_fail(scheme, credential):
     with pytest.raises(AuthFailed):
         permissions.authenticate(scheme, credential, (), SUPER_DIGEST)
+
+
+def test_an_acl_that_auth_expands_beyond_the_limit_in_bytes_is_refused():
+    long_name = Id("digest", "b" * (permissions.ACL_BYTES_MAX // 3) + ":hash")
+    entries = [(perms, Id("auth", "")) for perms in (1, 2, 4)]
+    assert fixed_acl(acl(*entries[:2]), (long_name,)) == acl((1, long_name), (2, long_name))
+    with pytest.raises(InvalidAcl):
+        fixed_acl(acl(*entries), (long_name,))

@@ -99,3 +99,11 @@ def test_checksums_are_those_of_zlib_with_isal_and_without(has_isal, first, seco
         checksum = znode._fastest_crc32()
     assert (checksum is crc32) != has_isal
     assert checksum(memoryview(second), checksum(first)) == crc32(first + second)
+
+
+@pytest.mark.parametrize("size", [0, 4096, 100_000])
+def test_a_record_of_any_size_is_intact_at_its_own_path_only(size):
+    head = new_head(NodeKind.PERSISTENT, 0, OPEN_ACL)
+    record = znode.new_record(b"/a", head, size.to_bytes(4) + bytes(size), 1, 1, 0)
+    assert znode.is_intact(b"/a", record)
+    assert not znode.is_intact(b"/b", record)

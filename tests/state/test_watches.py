@@ -5,9 +5,10 @@ import tracemalloc
 
 import pytest
 
-from coord.state.watches import WatchKind, WatchTable
+from coord.state.watches import FEW_WATCHERS, WatchKind, WatchTable
 from coord.wire.errors import QuotaExceeded
 from coord.wire.numbers import EventType, WatcherType
+from tests.episodes import twice
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
 CHANGED, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED
@@ -143,3 +144,23 @@ def test_below_a_deep_path_recursive_watches_of_ancestors_alone_are_heard(others
     for watcher, path in (("root", b"/"), ("middle", deep[:3000]), ("no ancestor", deep[:3001])):
         table.add(watcher, path, WatchKind.RECURSIVE)
     assert told(table, CREATED, deep) == ["middle", "root"]
+
+
+@pytest.mark.parametrize("paths", [1, 100], ids=["swept at once", "swept in slices"])
+def test_many_watchers_that_come_and_go_leave_nothing(paths):
+    watchers = range(1, 2 * FEW_WATCHERS)
+
+    def episode(table):
+        heard = []
+        for watcher in watchers:
+            table.add(watcher, b"/a", WatchKind.RECURSIVE)
+            for n in range(paths):
+                table.add(watcher, b"/a/%d" % n, WatchKind.DATA)
+            heard.append(told(table, CHANGED, b"/a/other"))
+        for watcher in reversed(watchers):
+            assert told(table, CHANGED, b"/a/other") == heard.pop() == [*range(1, watcher + 1)]
+            table.drop(watcher)
+        while table.needs_sweep:
+            table.sweep(1000)
+
+    twice(WatchTable(), episode, may_differ={"_numbered": "a counter"})

@@ -55,7 +55,7 @@ def test_a_port_may_be_left_out_where_one_is_known(text):
         ("[::1]2888", 'address]:port"'),
         ("[1::2::3]:2888", "'1::2::3' is not an IPv6 address"),
         ("host:0", "'0' is not a port"),
-        ("host:70000", "'70000' is not a port"),
+        ("host:65536", "'65536' is not a port"),
         ("host:-1", "'-1' is not a port"),
         ("host:" + "9" * 5000, r"9\.\.\.' is not a port"),
         ("a..b:2888", "1 to 63 letters"),

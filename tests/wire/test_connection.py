@@ -17,6 +17,7 @@ from coord.wire.frames import FrameError, encode_frame, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
 from coord.wire.requests import SetDataRequest
+from tests.episodes import twice
 from tests.wire.recorded import RECORDED
 
 CONNECT = ConnectRequest(0, 0, 4000, 0, bytes(16), False)
@@ -265,3 +266,28 @@ def test_whatever_arrives_only_frame_errors_are_raised(chunks):
         except FrameError:
             assert end.state.name == "CLOSED"
             assert end.receive(b"more") == []
+
+
+@pieces
+def test_requests_and_replies_leave_nothing_in_either_end(pieces):
+    server, client = _open_server(), ClientConnection()
+    client.connect_frame(CONNECT)
+    client.receive(_frame(RESPONSE))
+
+    def episode(_ends):
+        large = client.encode_request(1, OpCode.SET_DATA, SetDataRequest("/a", bytes(300), -1))
+        requests = _received(server, pieces(large + client.encode_request(-2, OpCode.PING)))
+        assert (server.unfinished_bytes, server.wanted_bytes) == (0, 0)
+        replies = _received(client, pieces(encode_reply(1, 7, 0, b"ab")))
+        return [len(each) for each in requests], [each.body for each in replies]
+
+    may_differ = {"_wanted": "unused while no bytes are held"}
+    assert twice((server, client), episode, may_differ=may_differ) == ([322, 8], [b"ab"])
+
+
+def test_an_end_that_lets_go_keeps_nothing_of_an_incomplete_request():
+    server = _open_server()
+    server.receive(encode_frame(bytes(100))[:50])
+    assert (server.unfinished_bytes, server.wanted_bytes) == (50, 104)
+    server.let_go()
+    assert (server.unfinished_bytes, server.wanted_bytes) == (0, 0)

@@ -97,3 +97,10 @@ def test_the_recorded_exchanges_are_those_of_the_table_and_have_all_that_a_clien
     only_in_coord = {OpCode.ALTER, OpCode.BACKUP, OpCode.ENTRIES, OpCode.PLACE}
     recorded = {each.opcode for each in RECORDED}
     assert recorded | only_in_multi | only_in_coord | INTERNAL == set(OpCode)
+
+
+def test_an_older_leader_names_no_algorithm_and_means_sha_1():
+    told = requests.EnsembleTold((), "majority", False, False)
+    reply = requests.AlterReply("", False, 1, told, told)
+    assert reply.digest_algorithms == ("SHA-1",)
+    assert attrs.evolve(reply, digest_algorithm=b"MD5,SM3").digest_algorithms == ("MD5", "SM3")
