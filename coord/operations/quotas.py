@@ -1,21 +1,21 @@
-"""Quotas: how many znodes, and how many bytes of data, there may be at and below a path.
+"""Quotas limit the number of znodes and the bytes of data at and below a path.
 
-They are znodes, as ZooKeeper and its tools know them. Below /zookeeper/quota, at the path that is
-limited, `zookeeper_limits` holds the limits and `zookeeper_stats` what is used.
+As in ZooKeeper, a quota consists of two znodes under /zookeeper/quota/PATH: `zookeeper_limits`
+holds the limits and `zookeeper_stats` the usage.
 
 Rules
 
-1. A quota begins with its `zookeeper_limits` and ends with it. The nearest one above a znode, or at
-   it, counts that znode; those further up do not.
-2. What is used is counted as soon as both are there, and kept from then on, whoever writes. That is
-   no change of the znode: its Stat stays as it is but for the length, and nobody is told.
-3. What would go over a hard limit is refused, the same at every replica. Over a soft one it is
-   done, unless a hard one stands beside it. The operator is told of both.
-4. At format level 1 all these are znodes like any other.
-5. Since format level 8 an entry looks at `Budget.counted` znodes at most. A quota over more begins
-   with their number, where the tree keeps that, and with no bytes; it stands in the table
-   UNCOUNTED. The leader counts in slices what was there at one moment, and proposes COUNTED with
-   what the quota lacked at that moment. Writes since then have changed both by the same amounts.
+1. A quota exists while its `zookeeper_limits` does. A znode counts only for the nearest quota at or
+   above it.
+2. Usage is counted once both znodes exist, and every write updates it. The update triggers no watch
+   and changes only the length in the Stat.
+3. Every replica refuses a write over a hard limit. A soft limit refuses nothing, and is ignored
+   beside a hard one. Both are reported to the operator.
+4. At format level 1, these are ordinary znodes.
+5. From level 8 on, an entry reads at most `Budget.counted` znodes. A larger quota gets a row in
+   UNCOUNTED, and starts with 0 bytes and the tree's count of descendants, if there is one. The
+   leader counts a snapshot in slices, and proposes COUNTED with the difference between the snapshot
+   and its recorded usage. Later writes change both alike, so the difference stays right.
 
 Source: org/apache/zookeeper/server/DataTree.java, ZooKeeperServer.java (checkQuota),
 StatsTrack.java.
@@ -41,30 +41,30 @@ Counting = Generator[tuple[bytes, int, int, int] | None, None, None]
 """None after each slice, and the fields of a COUNTED after each quota."""
 
 TEXT_BYTES_MAX: Final = 1024
-"""Each write reads the limits and what is used: since format level 8, so much of either."""
+"""From level 8 on, only this much of the limits and the usage is parsed: each write does it."""
 _ZXID_BYTES: Final = 8
 LIMITS: Final = b"/zookeeper_limits"
 USED: Final = b"/zookeeper_stats"
 _WORDS: Final = (("znodes", b"count", b"countHardLimit"), ("bytes", b"bytes", b"byteHardLimit"))
-"""What is limited, and the names of both its limits; the first is that of what is used, too."""
+"""For each resource: its name, the key of its soft limit and usage, that of its hard limit."""
 
 
 def begin(tree: DataTree, level: int) -> None:
-    """Find the quotas of a tree that is opened, by the rules of this format level."""
+    """Load the quotas of a tree that was just opened."""
     if level >= SEVENTH_RULES and tree.node_count:
         for path in _limited(tree):
             tree.limit(path, is_limited=True)
 
 
 def count_all(context: Context) -> None:
-    """The same for a tree whose znodes nobody counted so far."""
+    """Load the quotas and count their usage from scratch."""
     begin(context.tree, context.settings.format_level)
     for path in sorted(context.tree.quotas):
         _count_anew(context, path)
 
 
 def check(context: Context, path: bytes, nodes: int, size: int) -> None:
-    """Raise QuotaExceeded if so many znodes and bytes more at a path would go over a hard limit."""
+    """Raise QuotaExceeded if `nodes` znodes and `size` bytes more would exceed a hard limit."""
     tree = context.tree
     limited = tree.nearest_quota(path)
     limits = None if limited is None else tree.store.get(QUOTA_PATH + limited + LIMITS)
@@ -85,7 +85,7 @@ def check(context: Context, path: bytes, nodes: int, size: int) -> None:
 
 
 def count(context: Context, path: bytes, nodes: int, size: int) -> None:
-    """Add what a change at a path has brought to what its quota knows."""
+    """Add a change at a path to the usage of its quota."""
     limited = context.tree.nearest_quota(path)
     if limited is not None:
         _add(context, QUOTA_PATH + limited + USED, nodes, size)
@@ -98,7 +98,7 @@ def _add(context: Context, counter: bytes, nodes: int, size: int) -> None:
 
 
 def _used(context: Context, counter: bytes) -> tuple[int, int] | None:
-    """Return how many znodes and bytes a quota knows of; None where no znode counts them."""
+    """Return the usage (znodes, bytes); None if the `zookeeper_stats` znode is missing."""
     used = context.tree.usage.get(counter)
     if used is None and (record := context.tree.store.get(counter)) is not None:
         found = _numbers_in(context, record)
@@ -107,7 +107,7 @@ def _used(context: Context, counter: bytes) -> tuple[int, int] | None:
 
 
 def created(context: Context, path: bytes) -> None:
-    """A znode was created below /zookeeper/quota: it may begin a quota (rules 1 and 2)."""
+    """Handle a create below /zookeeper/quota, which may begin a quota (rules 1 and 2)."""
     if context.settings.format_level < SEVENTH_RULES:
         return
     tree = context.tree
@@ -124,7 +124,7 @@ def created(context: Context, path: bytes) -> None:
 
 
 def deleted(context: Context, path: bytes, size: int) -> None:
-    """A znode was deleted: a quota may end with it, and another counts one less."""
+    """Handle a delete: it may end a quota, and it lowers the usage of another."""
     if path.startswith(QUOTA_PATH) and path.endswith(LIMITS):
         context.tree.limit(path[len(QUOTA_PATH) : -len(LIMITS)], is_limited=False)
     count(context, path, -1, -size)
@@ -152,10 +152,10 @@ def _count_anew(context: Context, limited: bytes) -> None:
 
 
 def _look_at_all(context: Context, limited: bytes, below: int) -> tuple[int, int] | None:
-    """Return the znodes and bytes at and below a path; None if that is too much for this entry.
+    """Return the znodes and bytes at and below a path; None if they exceed the entry's budget.
 
-    `below`: so many descendants it has at least. Stores list children in different orders, and
-    neither the result nor what is left of the budget depends on that.
+    `below` is a lower bound for the descendants. Stores list children in different orders, so
+    neither the result nor the remaining budget may depend on the order.
     """
     store, most = context.tree.store, context.budget.counted
     is_bounded = context.settings.format_level >= EIGHTH_RULES
@@ -173,7 +173,7 @@ def _look_at_all(context: Context, limited: bytes, below: int) -> tuple[int, int
 
 
 def counting(context: Context) -> Counting:
-    """Leader: count what the quotas in UNCOUNTED lack, one after the other (rule 5)."""
+    """On the leader: count each quota in UNCOUNTED (rule 5)."""
     tree = context.tree
     least = b""
     while found := next(tree.store.rows(Table.UNCOUNTED, b"", least), None):
@@ -192,7 +192,7 @@ def counting(context: Context) -> Counting:
 
 
 def counted(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Add to a quota what the leader has counted, unless the quota has begun anew since."""
+    """Add the leader's count to a quota, unless the quota was recreated since."""
     limited, began_zxid, nodes, size = fields
     tree, key = context.tree, path_key(limited)
     if tree.row(Table.UNCOUNTED, key) == began_zxid.to_bytes(_ZXID_BYTES) + limited:
@@ -208,7 +208,7 @@ def _numbers_in(context: Context, record: bytes) -> dict[bytes, int]:
 
 @lru_cache(1024)
 def _numbers(text: bytes) -> dict[bytes, int]:
-    """Read limits, or what is used; what is missing, or no number, is no limit."""
-    # A word without a number matches, too: else it is tried again from each of its letters.
+    """Parse limits or usage. A key without a number is left out."""
+    # A word without a number must match too, or the search would retry from each of its letters.
     found = re.findall(rb"(\w+)(?:=(-?\d{1,18}))?", text)
     return {name: int(value) for name, value in found if value}

@@ -1,15 +1,15 @@
-"""Sessions, and the writes that no client sends: a replica proposes them in its own name.
+"""Sessions, and the internal writes, which a replica proposes in its own name.
 
 Rules for the end of a session
 
-1. A session ends in one operation: from then on it cannot write, and nobody can resume it.
-2. That operation deletes its ephemeral nodes, if they are at most `Budget.session`.
-3. Of more, it deletes so many. The session stands in the table ENDING, and the leader proposes one
-   SWEEP after the other until all are gone. Each deletes `Budget.entry` of them.
-4. Once an entry has deleted `Budget.entry`, its further operations delete none. A session that ends
-   then has all of rule 2 done by its first SWEEP.
-5. The reply to closeSession waits for the last ephemeral node: see `Audience.swept`.
-6. By the rules before format level 8, the end of a session deletes all.
+1. A session ends in one operation. After that it can neither write nor be resumed.
+2. That operation deletes up to `Budget.session` of its ephemeral znodes.
+3. If more remain, the session gets a row in ENDING. The leader proposes one SWEEP after another,
+   each of which deletes `Budget.entry` znodes.
+4. Once an entry has deleted `Budget.entry` znodes, its later operations delete none. For a session
+   that ends then, the first SWEEP does the work of rule 2.
+5. The reply to closeSession waits for the last ephemeral znode: see `Audience.swept`.
+6. Before format level 8, the end of a session deletes all its ephemeral znodes.
 """
 
 import hmac
@@ -29,7 +29,7 @@ from coord.wire.errors import SessionExpired
 
 
 class Internal(IntEnum):
-    """Their op codes, beyond ZooKeeper's; refused when a client sends one."""
+    """The op codes of internal writes. A client may not send them."""
 
     ATTACH = -100
     EXPIRE = -101
@@ -41,82 +41,75 @@ class Internal(IntEnum):
 
 @frozen
 class AttachRequest:
-    """Begin a session, or take one over: the client's greeting, checked and negotiated."""
+    """Begin or resume a session, with the values from the client's greeting."""
 
     session_id: Long
     """The session to resume; 0 for a new one."""
     password: Bytes
-    """What the client showed for it; of no effect for a new one."""
+    """Ignored for a new session."""
     timeout_ms: Int
     """The session timeout, as negotiated."""
 
 
 @frozen
 class Attached:
-    """Answers ATTACH: what the ConnectResponse says, and what the session's writes must name."""
+    """Answers ATTACH."""
 
     session_id: Long
-    """The session."""
     attachment: Int
-    """How often it was attached, this time included."""
+    """The number that the connection's writes must name."""
     timeout_ms: Int
-    """The session timeout."""
     password: Bytes
-    """What resumes the session: 16 bytes."""
+    """16 bytes."""
 
 
 @frozen
 class ExpireRequest:
-    """End a session that was silent; of no effect when it was attached again meanwhile."""
+    """End a silent session, unless it was resumed meanwhile."""
 
     session_id: Long
-    """The session."""
     attachment: Int
     """The attachment that was silent."""
 
 
 @frozen
 class ReapRequest:
-    """Delete a container or TTL node that outlived its use; of no effect when it changed."""
+    """Delete a container or TTL node that is due, unless it has changed."""
 
     path: Bytes
-    """Its path."""
     mzxid: Long
-    """The last change of its data that was seen."""
+    """As the leader saw it."""
     pzxid: Long
-    """The last change of its children that was seen."""
+    """As the leader saw it."""
 
 
 @frozen
 class UpgradeRequest:
-    """Make a session of one replica alone one of the ensemble."""
+    """Turn a local session into a replicated one, with the same id."""
 
     session_id: Long
-    """Its id, which it keeps."""
     timeout_ms: Int
-    """The session timeout."""
 
 
 @frozen
 class SweepRequest:
-    """Delete more ephemeral nodes of a session that has ended; of no effect when none is left."""
+    """Delete more ephemeral znodes of an ended session, if any are left."""
 
     session_id: Long
-    """The session."""
 
 
 @frozen
 class CountedRequest:
-    """Add to a quota what was there before it; of no effect when it has begun anew meanwhile."""
+    """Add the leader's count to a quota, unless the quota was recreated meanwhile."""
 
     path: Bytes
     """The path that it limits."""
     began_zxid: Long
-    """When it began."""
+    """The zxid at which the quota began."""
     nodes: Long
-    """The znodes that it does not know of."""
+    """The znodes that its usage lacks."""
     size: Long
-    """The bytes that it does not know of."""
+    """The bytes that its usage lacks."""
 
 
 REQUESTS: dict[Internal, type[Any]] = {
@@ -127,17 +120,16 @@ REQUESTS: dict[Internal, type[Any]] = {
     Internal.SWEEP: SweepRequest,
     Internal.COUNTED: CountedRequest,
 }
-"""The request of each."""
 
 
 def attach(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Begin a session, or take one over: the older connections of it can do no more."""
+    """Begin or resume a session. Its older connections can no longer write."""
     session_id, shown, timeout_ms = fields
     sessions, key = context.sessions, context.settings.password_key
     if session_id == 0:
         session_id, attachment = sessions.open(timeout_ms), 1
     else:
-        # Checked before anything is done: a wrong password must not cut the living connection.
+        # Check first: a wrong password must not cut the session's current connection.
         if not _is_password(key, session_id, shown):
             raise SessionExpired
         if session_id in LOCAL_IDS and session_id not in sessions.attachments:
@@ -160,14 +152,17 @@ def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
 
 
 def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
-    """Its client is about to hear that it is over: what it wrote at its own replica is too late."""
+    """Bar a local session whose client is about to hear that it expired.
+
+    Writes from its old replica may still be in flight, and must fail.
+    """
     if context.settings.format_level >= SEVENTH_RULES:
         context.sessions.bar(session_id, timeout_ms)
         context.audience.session_attached(session_id, BARRED)
 
 
 def upgrade(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Take in a session that one replica knew alone, as attached for the first time."""
+    """Turn a local session into a replicated one, with attachment 1."""
     session_id, timeout_ms = fields
     if session_id in context.sessions.attachments or session_id in context.sessions.ending:
         raise SessionExpired
@@ -191,7 +186,7 @@ def expire(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def end(context: Context, session_id: int) -> None:
-    """Forget a session that lives, and delete its ephemeral nodes, or the first of them."""
+    """End a session, and delete its ephemeral znodes as far as the budget allows."""
     context.sessions.end(session_id)
     _sweep(context, session_id)
     context.audience.ended(session_id)

@@ -1,12 +1,12 @@
-"""What is too large to be done in one go: the loop has others to serve.
+"""Splits large jobs into slices, so that the replica serves other clients in between.
 
 Writes have a `Budget`. Rules for reads:
 
-1. A read of more than SLICE_NAMES names, or SLICE_PATHS paths, is answered by a generator, which
-   stops after each so many, about 5 ms of work, and returns the parts of the reply's body.
-2. Nothing is read before its first step. What it then lists is what was true at that moment, and
-   that is the moment at which its watches are set: changes made later are not in the list.
-3. Whoever does not want the rest closes it.
+1. A generator answers a read of more than SLICE_NAMES names or SLICE_PATHS paths. It yields after
+   each slice, about 5 ms of work, and returns the parts of the reply's body.
+2. The generator's first step takes a snapshot and sets the watches. The reply shows no later
+   change.
+3. A caller that gives up must close the generator.
 """
 
 from collections.abc import Generator
@@ -20,38 +20,38 @@ from coord.state.store import Store
 from coord.wire.errors import MarshallingError
 
 Slices = Generator[Any, None, list[bytes]]
-"""One that gathers much yields how many bytes it holds by now; others yield None."""
+"""Yields the bytes that it holds so far if they can be many, else None."""
 
 SLICE_NAMES: Final = 5_000
-"""Names that are listed in one go."""
+"""The most names in one slice."""
 SLICE_BYTES: Final = 2 << 20
-"""Or fewer, where they have so many bytes: a name may be as long as a request."""
+"""A slice also ends at this size: a name may be as long as a request."""
 FEW_NAMES: Final = 16
-"""So many are taken without a look at their lengths."""
+"""Names that are taken at a time without checking their lengths."""
 SLICE_PATHS: Final = 500
-"""Paths that are looked up in one go; each may have to be read from the disk."""
+"""The most lookups in one slice; each may read from the disk."""
 REPLY_BYTES_MAX: Final = 64 << 20
-"""A longer list is refused: it waits in memory until its client has taken it.
+"""A longer listing is refused, because it stays in memory until its client has read it.
 
-ZooKeeper's clients refuse what is longer than 1 MiB, unless they are told otherwise, but that is
-their limit (jute.maxbuffer), which no server knows: ZooKeeper sends what it has, and so does coord.
+ZooKeeper's clients refuse replies over 1 MiB by default (jute.maxbuffer). No server knows that
+limit, so coord sends longer replies, as ZooKeeper does.
 """
 
 
 @frozen
 class Budget:
-    """How many znodes one entry may touch beside those that it names, since format level 8.
+    """How many znodes one entry may touch besides those that it names, from format level 8 on.
 
-    The numbers are among the rules of that level: replicas with different ones come to different
-    states. A large znode counts as several: see `work_of`.
+    The numbers are part of that level's rules: replicas with different numbers would diverge. A
+    large znode counts as several: see `work_of`.
     """
 
     session: int = 2_000
-    """So many ephemeral nodes of a session are deleted in one step."""
+    """Ephemeral znodes that the end of a session deletes at once."""
     entry: int = 250
-    """An entry that has deleted so many deletes those of no further session."""
+    """After deleting this many, an entry deletes none for further sessions."""
     counted: int = 2_000
-    """So many znodes it looks at for quotas that begin."""
+    """Znodes that an entry reads to count new quotas."""
 
 
 BUDGET: Final = Budget()
@@ -60,14 +60,15 @@ UNBOUNDED: Final = Budget(1 << 62, 1 << 62, 1 << 62)
 
 
 def work_of(size: int) -> int:
-    """Return for how many znodes one counts whose path and record have so many bytes."""
+    """Return how many znodes a path and record of this size count as."""
     return 1 + (size >> 14)
 
 
 def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, None]:
-    """Go through the paths and records at and below a path, for who may stop at any of them.
+    """Yield the paths and records at and below a path. The caller may stop at any of them.
 
-    It reads few names ahead: each may be as long as a request. Nothing changes until it is closed.
+    It reads few names ahead, since each may be as long as a request. The store must not change
+    until the generator is closed.
     """
     record = store.get(top)
     if record is None:
@@ -107,6 +108,6 @@ def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, 
 
 
 def check_size(size: int) -> None:
-    """Raise MarshallingError when a reply has more bytes than a client may ask for."""
+    """Raise MarshallingError if a reply exceeds REPLY_BYTES_MAX."""
     if size > REPLY_BYTES_MAX:
         raise MarshallingError(f"a reply of more than {REPLY_BYTES_MAX} bytes")

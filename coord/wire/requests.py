@@ -1,7 +1,7 @@
-"""One class per request and per reply: the fields of the body, which follows the header.
+"""One class for the body of each request and reply.
 
-`coord.wire.opcodes` says which belongs to which op code; requests without a body are instances of
-classes without fields, replies without a body have no class. Source: zookeeper.jute, module proto.
+`coord.wire.opcodes` maps op codes to them. A request without a body has a class without fields; a
+reply without a body has no class. Source: zookeeper.jute, module proto.
 """
 
 from typing import Final
@@ -18,11 +18,10 @@ class CreateRequest:
     """Make a znode; also the body of create2 and createContainer. Source: CreateRequest."""
 
     path: Name
-    """Its path, or where its number is appended."""
+    """For a sequential znode, the number is appended to it."""
     data: Buffer
-    """Its data."""
     acl: Vector[Acl]
-    """Who may do what with it; neither null nor empty."""
+    """Neither null nor empty."""
     flags: Int
     """A `CreateFlag`."""
 
@@ -32,7 +31,7 @@ class CreateReply:
     """Answers create. Source: CreateResponse."""
 
     path: Name
-    """The path it got, number included."""
+    """Including the sequence number."""
 
 
 @frozen
@@ -40,14 +39,13 @@ class Create2Reply:
     """Answers create2, createContainer and createTTL. Source: Create2Response."""
 
     path: Name
-    """The path it got, number included."""
+    """Including the sequence number."""
     stat: StatRecord
-    """Its Stat."""
 
 
 @frozen
 class CreateTtlRequest(CreateRequest):
-    """Make a znode that goes when it is idle and empty. Source: CreateTTLRequest."""
+    """Make a znode that is deleted when it is idle and childless. Source: CreateTTLRequest."""
 
     ttl_ms: Long
     """How long it may be idle: from 1 to 2**40 - 1."""
@@ -58,7 +56,6 @@ class DeleteRequest:
     """Remove a znode. Source: DeleteRequest."""
 
     path: Name
-    """Its path."""
     version: Int
     """The version it must have; -1 for any."""
 
@@ -71,7 +68,6 @@ class ExistsRequest:
     """Ask for a Stat. Source: ExistsRequest."""
 
     path: Name
-    """The znode, which may be missing."""
     watch: Bool
     """Whether to be told of its next change, creation included."""
 
@@ -81,7 +77,6 @@ class ExistsReply:
     """Answers exists. Source: ExistsResponse."""
 
     stat: StatRecord
-    """The znode's Stat."""
 
 
 @frozen
@@ -89,7 +84,6 @@ class GetDataRequest:
     """Ask for data and Stat. Source: GetDataRequest."""
 
     path: Name
-    """The znode."""
     watch: Bool
     """Whether to be told of its next change."""
 
@@ -99,9 +93,7 @@ class GetDataReply:
     """Answers getData, and reconfig with the new configuration. Source: GetDataResponse."""
 
     data: Buffer
-    """The znode's data."""
     stat: StatRecord
-    """The znode's Stat."""
 
 
 @frozen
@@ -109,9 +101,7 @@ class SetDataRequest:
     """Replace data. Source: SetDataRequest."""
 
     path: Name
-    """The znode."""
     data: Buffer
-    """The new data."""
     version: Int
     """The version it must have; -1 for any."""
 
@@ -121,7 +111,7 @@ class SetDataReply:
     """Answers setData. Source: SetDataResponse."""
 
     stat: StatRecord
-    """The znode's Stat after the change."""
+    """After the change."""
 
 
 @frozen
@@ -129,7 +119,6 @@ class CheckRequest:
     """In a multi only: demand a version. Source: CheckVersionRequest."""
 
     path: Name
-    """The znode."""
     version: Int
     """The version it must have; -1 for any."""
 
@@ -147,7 +136,6 @@ class SyncReply:
     """Answers sync. Source: SyncResponse."""
 
     path: Text
-    """The path of the request."""
 
 
 # Children.
@@ -158,7 +146,6 @@ class GetChildrenRequest:
     """Ask for the names of children. Source: GetChildrenRequest."""
 
     path: Name
-    """The znode."""
     watch: Bool
     """Whether to be told when a child comes or goes."""
 
@@ -168,7 +155,7 @@ class GetChildrenReply:
     """Answers getChildren. Source: GetChildrenResponse."""
 
     children: Items[Name]
-    """Their names, in any order."""
+    """In any order."""
 
 
 @frozen
@@ -176,7 +163,6 @@ class GetChildren2Request:
     """Ask for the names of children and the Stat of the parent. Source: GetChildren2Request."""
 
     path: Name
-    """The parent."""
     watch: Bool
     """Whether to be told when a child comes or goes."""
 
@@ -186,7 +172,7 @@ class GetChildren2Reply:
     """Answers getChildren2. Source: GetChildren2Response."""
 
     children: Items[Name]
-    """Their names, in any order."""
+    """In any order."""
     stat: StatRecord
     """The parent's Stat."""
 
@@ -196,7 +182,6 @@ class GetAllChildrenNumberRequest:
     """Ask how many descendants there are. Source: GetAllChildrenNumberRequest."""
 
     path: Name
-    """The znode they descend from."""
 
 
 @frozen
@@ -204,7 +189,6 @@ class GetAllChildrenNumberReply:
     """Answers getAllChildrenNumber. Source: GetAllChildrenNumberResponse."""
 
     total: Int
-    """Number of descendants."""
 
 
 @frozen
@@ -220,7 +204,7 @@ class GetEphemeralsReply:
     """Answers getEphemerals. Source: GetEphemeralsResponse."""
 
     paths: Items[Name]
-    """Their paths, in any order."""
+    """In any order."""
 
 
 # Permissions and identities.
@@ -231,7 +215,6 @@ class GetAclRequest:
     """Ask for an ACL. Source: GetACLRequest."""
 
     path: Name
-    """The znode."""
 
 
 @frozen
@@ -241,7 +224,6 @@ class GetAclReply:
     acl: Vector[Acl]
     """The ACL; digests are masked from all but admins."""
     stat: StatRecord
-    """The znode's Stat."""
 
 
 @frozen
@@ -249,9 +231,8 @@ class SetAclRequest:
     """Replace an ACL. Source: SetACLRequest."""
 
     path: Name
-    """The znode."""
     acl: Vector[Acl]
-    """The new ACL; neither null nor empty."""
+    """Neither null nor empty."""
     version: Int
     """The ACL version it must have; -1 for any."""
 
@@ -261,7 +242,7 @@ class SetAclReply:
     """Answers setACL. Source: SetACLResponse."""
 
     stat: StatRecord
-    """The znode's Stat after the change."""
+    """After the change."""
 
 
 @frozen
@@ -271,7 +252,6 @@ class AuthRequest:
     auth_type: Int
     """0; of no effect."""
     scheme: Text
-    """The scheme of authentication."""
     auth: Buffer
     """The credential, in the terms of the scheme."""
 
@@ -281,7 +261,6 @@ class SaslRequest:
     """One step of SASL. Source: GetSASLRequest."""
 
     token: Buffer
-    """What the mechanism says."""
 
 
 @frozen
@@ -289,7 +268,7 @@ class SaslReply:
     """Answers one step of SASL. Source: SetSASLResponse."""
 
     token: Buffer
-    """What the mechanism says; null where there is no SASL."""
+    """Null if the server has no SASL."""
 
 
 @frozen
@@ -310,7 +289,7 @@ class WhoAmIReply:
 
 @frozen
 class AddWatchRequest:
-    """Set a watch that stays. Source: AddWatchRequest."""
+    """Set a persistent watch. Source: AddWatchRequest."""
 
     path: Name
     """The znode, which may be missing."""
@@ -323,7 +302,6 @@ class CheckWatchesRequest:
     """Ask whether this connection watches. Source: CheckWatchesRequest."""
 
     path: Name
-    """The znode."""
     watcher_type: Int
     """A `WatcherType`."""
 
@@ -333,7 +311,6 @@ class RemoveWatchesRequest:
     """Remove watches of this connection. Source: RemoveWatchesRequest."""
 
     path: Name
-    """The znode."""
     watcher_type: Int
     """A `WatcherType`."""
 
@@ -343,7 +320,7 @@ class SetWatchesRequest:
     """Set watches again after a reconnect; its xid is `Xid.SET_WATCHES`. Source: SetWatches."""
 
     relative_zxid: Long
-    """The last zxid the client saw: what changed since is told at once."""
+    """The last zxid that the client saw. The server delivers later changes at once."""
     data_watches: Vector[Name]
     """Paths whose data was watched."""
     exist_watches: Vector[Name]
@@ -354,12 +331,12 @@ class SetWatchesRequest:
 
 @frozen
 class SetWatches2Request(SetWatchesRequest):
-    """Set again watches that stay, too. Source: SetWatches2."""
+    """Also restores persistent watches. Source: SetWatches2."""
 
     persistent_watches: Vector[Name]
-    """Paths with a persistent watch; never caught up."""
+    """Their missed events are not delivered."""
     recursive_watches: Vector[Name]
-    """Paths with a persistent recursive watch; never caught up."""
+    """Their missed events are not delivered."""
 
 
 # Sessions and the ensemble.
@@ -384,21 +361,21 @@ class ReconfigRequest:
     leaving: Text
     """Ids to remove, with commas between; or null."""
     new_members: Text
-    """All servers there shall be; or null."""
+    """The complete list of servers; or null."""
     config_id: Long
     """The version of the configuration it is meant for; -1 for any."""
 
 
 BACKUP_PIECES: Final = 8
-"""So many may be asked for without waiting for the first: a far client would wait for each."""
+"""A client may have this many requests in flight, to hide the latency of a distant link."""
 
 
 @frozen
 class BackupRequest:
-    """Ask a replica of coord for a piece of a backup: one after the other, from 0 on."""
+    """Ask a replica of coord for one piece of a backup."""
 
     number: Long
-    """Which one. The last BACKUP_PIECES may be asked for again."""
+    """Counts from 0. The last BACKUP_PIECES may be asked for again."""
 
 
 @frozen
@@ -414,11 +391,11 @@ class EntriesRequest:
     """Ask a replica of coord for entries of its log."""
 
     after: Long
-    """The index of the last one that is known."""
+    """The index of the last entry that the asker has."""
     rehearsed_s: Long = 0
-    """When a restore of the asker's folder was last rehearsed, since 1970; 0: never.
+    """When a restore from the asker's folder was last rehearsed, in Unix time; 0: never.
 
-    Older followers leave it out, and older replicas ignore it.
+    Older askers leave it out, and older replicas ignore it.
     """
 
 
@@ -429,25 +406,23 @@ class EntriesReply:
     ensemble: Long
     """The number of the ensemble; 0: not known yet."""
     entries: Items[Bytes]
-    """The next ones that are applied, as `coord.consensus.log` has them; none: there are none."""
+    """The next applied entries, encoded as in `coord.consensus.log`."""
 
 
 @frozen
 class PlaceRequest:
-    """Let a znode be as it is at other servers: for the super user, who moves an ensemble."""
+    """Copy a znode from another ensemble. Only for the super user, in a migration."""
 
     path: Name
-    """The znode; it is created when it is not there, below a parent that is."""
+    """A missing znode is created. Its parent must exist."""
     data: Buffer
-    """Its data."""
     acl: Vector[Acl]
-    """Its ACL."""
     stat: Bytes
-    """Its Stat, of which only the number of children is not taken over."""
+    """All of it is copied except numChildren."""
     creates: Long
     """How many children were ever created below it: the next sequence number."""
     zxid: Long
-    """The newest operation of the other servers so far: those that follow here are newer."""
+    """The other ensemble's newest zxid. Later writes here get higher ones."""
 
 
 @frozen
@@ -455,35 +430,34 @@ class AlterRequest:
     """Ask an ensemble of coord to change. `reconfig` has no room for the reasons of a refusal."""
 
     wanted: ReconfigRequest
-    """What shall be, in ZooKeeper's words and coord's: see `coord.operations.reconfiguration`."""
+    """The change, in the syntax of `coord.operations.reconfiguration`."""
     is_trial: Bool
-    """Only say what would be."""
+    """A dry run."""
 
 
 @frozen
 class MemberTold:
-    """A member, as `AlterReply` tells of it."""
+    """A member in an `AlterReply`."""
 
     id: Int
-    """Its number."""
     role: Name
-    """voter, observer, or learner: a voter to be."""
+    """"voter", "observer" or "learner"."""
     peer_address: Name
     """host:port for the other replicas."""
     client_address: Name
     """host:port for clients."""
     is_whole: Bool
-    """It is a voter and answers, and its disk is the one that votes."""
+    """It is a voter, it answers, and it has the disk that the configuration names."""
     is_level: Bool
     """It answers and has caught up."""
 
 
 @frozen
 class EnsembleTold:
-    """An ensemble, as `AlterReply` tells of it."""
+    """An ensemble in an `AlterReply`."""
 
     members: Items[MemberTold]
-    """By their numbers."""
+    """Sorted by id."""
     quorums: Name
     """The quorum system."""
     ttl: Bool
@@ -497,21 +471,19 @@ class AlterReply:
     """Answers `AlterRequest`, once a change is in force."""
 
     refusal: Name
-    """Why nothing was changed; "": it was, or would be."""
+    """Why the change was refused; "" if it was not."""
     is_busy: Bool
-    """It was refused for what passes by itself: ask again soon."""
+    """The cause of the refusal is temporary: retry soon."""
     leader: Int
-    """Who leads."""
     before: EnsembleTold
-    """What was."""
     after: EnsembleTold
-    """What is, or would be; what was, when it was refused."""
+    """Equals `before` after a refusal."""
     digest_algorithm: Rest = b""
-    """What passwords are hashed with in `after`, with commas; an older leader says nothing."""
+    """The hash algorithms of `after`, separated by commas. Empty from an older leader."""
 
     @property
     def digest_algorithms(self) -> tuple[str, ...]:
-        """The same, one by one."""
+        """`digest_algorithm` as a tuple."""
         return tuple((self.digest_algorithm.decode() or "SHA-1").split(","))
 
 
@@ -531,7 +503,6 @@ class DeleteContainerRequest:
     """Remove an empty container. Source: DeleteContainerRequest."""
 
     path: Buffer
-    """Its path as bytes."""
 
 
 @frozen
@@ -539,4 +510,3 @@ class CreateSessionRequest:
     """A new session. Source: txn.CreateSessionTxn."""
 
     timeout_ms: Int
-    """The session timeout."""
