@@ -53,7 +53,9 @@ class WriteOutcome(Silence):
         if event in _ACTIONS:
             self.events.append((_ACTIONS[event], path, acl))
 
-    def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:  # noqa: ARG002
+    def write_applied(
+        self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes  # noqa: ARG002
+    ) -> None:  # fmt: skip
         """Keep the error."""
         self.error = error
 

@@ -28,7 +28,7 @@ class Audience(ABC):
     """Receives the effects of an entry while it is applied.
 
     The order for each operation is: every `changed`, then `ended`, `swept` or `session_attached`,
-    then `settled`.
+    then `write_applied`.
     """
 
     @abstractmethod
@@ -52,7 +52,9 @@ class Audience(ABC):
         """A session began or was resumed. Its older connections must close."""
 
     @abstractmethod
-    def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:
+    def write_applied(
+        self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
+    ) -> None:
         """Write `n` of an origin is applied: `error` is its code, or 0 with the reply's body."""
 
 
@@ -141,7 +143,9 @@ class Silence(Audience):
     def session_attached(self, session_id: int, attachment: int) -> None:
         pass
 
-    def settled(self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes) -> None:
+    def write_applied(
+        self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
+    ) -> None:
         pass
 
 

@@ -177,7 +177,7 @@ class StateMachine:
                 body, error = apply(context, needs, layout.fields(payload, at)), 0
             except ZooKeeperError as failure:
                 body, error = b"", failure.code
-            audience.settled(replica, start, n, tree.zxid, error, body)
+            audience.write_applied(replica, start, n, tree.zxid, error, body)
             n += 1
         self._origins[replica] = start, n - 1
         tree.put_row(Table.ORIGINS, bytes([replica]), _ORIGIN.pack(start, n - 1))

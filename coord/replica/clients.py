@@ -553,7 +553,7 @@ class Clients(Audience):
         self.admission.local.end(session_id)
         self.activity.attach(session_id, attachment)
 
-    def settled(
+    def write_applied(
         self, replica: int, start: int, number: int, zxid: int, error: int, body: bytes
     ) -> None:
         """Reply to an applied write, if a client of this replica sent it (rule 2)."""

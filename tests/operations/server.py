@@ -79,8 +79,8 @@ class RecordingAudience(Audience):
     def session_attached(self, session_id: int, attachment: int) -> None:
         self.heard.append(("attached", session_id, attachment))
 
-    def settled(self, replica, start, n, zxid, error, body) -> None:
-        self.heard.append(("settled", replica, start, n, zxid, error, body))
+    def write_applied(self, replica, start, n, zxid, error, body) -> None:
+        self.heard.append(("applied", replica, start, n, zxid, error, body))
 
 
 class MachineClient:

@@ -44,9 +44,9 @@ def entry(*bundles: bytes) -> bytes:
     return batch.encode_entry(TIME_MS, bundles)
 
 
-def settled(audience: RecordingAudience) -> list[tuple]:
+def outcomes(audience: RecordingAudience) -> list[tuple]:
     """(replica, start, n, zxid, error) of every write that was accepted."""
-    return [each[1:6] for each in audience.heard if each[0] == "settled"]
+    return [each[1:6] for each in audience.heard if each[0] == "applied"]
 
 
 def begun() -> StateMachine:
@@ -94,7 +94,7 @@ def test_a_write_is_applied_once(title, restarts):
     for replica, start, first, operations, accepted in EXACTLY_ONCE[title]:
         audience = RecordingAudience()
         machine.apply(entry(batch.encode_bundle(replica, start, first, operations)), audience)
-        assert settled(audience) == [(replica, start, *each) for each in accepted]
+        assert outcomes(audience) == [(replica, start, *each) for each in accepted]
         if accepted:
             assert machine.origin(replica) == (start, accepted[-1][0])
             assert machine.zxid == accepted[-1][1]
@@ -119,8 +119,8 @@ def test_every_write_is_told_in_the_order_changes_then_end_then_outcome():
     close = operation(OpCode.CLOSE_SESSION, r.CloseSessionRequest())
     machine.apply(entry(batch.encode_bundle(1, 1, 1, [ATTACH, create("/e", 1), close])), audience)
     kinds = [each[0] for each in audience.heard]
-    created = ["changed", "changed", "settled"]
-    assert kinds == ["attached", "settled", *created, "changed", "changed", "ended", "settled"]
+    created = ["changed", "changed", "applied"]
+    assert kinds == ["attached", "applied", *created, "changed", "changed", "ended", "applied"]
 
 
 # Random writes, from a seed.
@@ -204,7 +204,7 @@ def test_the_same_entries_give_the_same_state_and_results_however_they_are_cut(s
     assert one.store.__dict__["_nodes"] == other.store.__dict__["_nodes"]
     assert recompute_digest(one.store) == one.digest
     # Not everything fails, and not everything succeeds.
-    errors = [each[4] for each in settled(heard)]
+    errors = [each[4] for each in outcomes(heard)]
     assert 20 < sum(error == 0 for error in errors) < len(errors)
 
 
@@ -217,7 +217,7 @@ class ReadingAudience(RecordingAudience):
         self.shell = shell
         self.seen: list[str] = []
 
-    def settled(self, replica, start, n, zxid, error, body) -> None:
+    def write_applied(self, replica, start, n, zxid, error, body) -> None:
         self.seen.append(self.shell.run("stat / num_children,cversion,pzxid"))
 
 
@@ -285,7 +285,7 @@ def test_whatever_check_lets_through_apply_handles(requests):
         except ZooKeeperError:
             pass
     machine.apply(entry(batch.encode_bundle(1, 1, 1, writes)), audience)
-    assert len(settled(audience)) == len(writes) == machine.zxid
+    assert len(outcomes(audience)) == len(writes) == machine.zxid
     assert machine.digest == recompute_digest(machine.store)
 
 

@@ -100,7 +100,7 @@ class Reader(RecordingAudience):
         super().__init__()
         self.client = client
 
-    def settled(self, *outcome) -> None:
+    def write_applied(self, *outcome) -> None:
         self.client.ask(*read("exists", ["/"])[:2])
         check_count(self.client.server.machine.store)
 

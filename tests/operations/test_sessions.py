@@ -46,7 +46,7 @@ def test_a_wrong_password_and_a_session_that_is_not_there_change_nothing(session
     with pytest.raises(SessionExpired):
         server.attach(AttachRequest(session_id, password, 9000))
     assert server.machine.session(1).attachment == 1
-    assert [each[0] for each in server.audience.heard] == ["settled"]
+    assert [each[0] for each in server.audience.heard] == ["applied"]
 
 
 def test_a_close_deletes_the_ephemeral_nodes_in_order_of_their_paths_then_ends():
@@ -55,7 +55,7 @@ def test_a_close_deletes_the_ephemeral_nodes_in_order_of_their_paths_then_ends()
     heard = shell.server.audience.heard
     changed = [(each[1], each[2]) for each in heard if each[0] == "changed"]
     assert changed == [(2, "/a"), (4, "/"), (2, "/c"), (4, "/"), (2, "/p/b"), (4, "/p")]
-    assert [each[0] for each in heard[-2:]] == ["ended", "settled"]
+    assert [each[0] for each in heard[-2:]] == ["ended", "applied"]
     assert heard[-2] == ("ended", 1)
     assert shell.run("2: ls /") == "d p zookeeper"
     assert shell.run("2: stat / pzxid") == str(shell.server.machine.zxid)

@@ -369,7 +369,7 @@ def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, cli
 def test_a_write_under_an_older_attachment_cuts_its_connection(served, client):
     client.create("/late")
     origin = served.clients.origin
-    served.clients.settled(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
+    served.clients.write_applied(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
     assert (client.is_cut, client.xids()) == (True, [])
 
 
@@ -390,7 +390,7 @@ def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
 def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, client):
     client.create("/a")
     origin = served.clients.origin
-    served.clients.settled(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
+    served.clients.write_applied(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
     assert (client.xids(), len(origin.pending)) == ([], 1)
 
 
