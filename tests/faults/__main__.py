@@ -19,6 +19,7 @@ collection is no find. The exit status is 0 if all faults are found.
 
 import argparse
 import re
+import signal
 import sys
 import tempfile
 from collections import Counter
@@ -72,6 +73,7 @@ def try_fault(copy: CheckoutCopy, fault: ListedFault, passing: set[str]) -> tupl
 def try_faults(faults: list[ListedFault], options: argparse.Namespace) -> bool:
     verdicts: Counter[str] = Counter()
     passing: set[str] = set()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # end the fork, remove the copy
     with tempfile.TemporaryDirectory(prefix="coord-faults-") as folder:
         copy = CheckoutCopy(Path(folder), options.seconds)
         for fault in faults:

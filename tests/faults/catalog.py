@@ -48,7 +48,9 @@ class ListedFault:
         path, name = ROOT / parts[0], parts[-1]
         if not self.names_a_test:
             yield "no test is known to find it"
-        elif not path.is_file() or f"def {name}(" not in path.read_text(encoding="utf-8"):
+        elif not path.is_file() or not re.search(
+            rf"def {name}\(|\n{name} = ", path.read_text("utf-8")
+        ):
             yield f"{self.test} does not exist"
 
     def record(self, test: str) -> None:

@@ -121,6 +121,7 @@ class CheckoutCopy:
 
     def _run_pytest(self, arguments: list[str], reporter: TrialReporter) -> None:
         os.setsid()
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         with suppress(ValueError):
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
         output = os.open(self.output, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
