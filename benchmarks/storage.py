@@ -25,7 +25,7 @@ from typing import Final
 from coord.consensus.effects import Persist
 from coord.consensus.log import HardState, LogPosition, make_entry, position_after
 from coord.state.store import PATH_KEY, Table
-from coord.storage.flush import Flush
+from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.log import DurableLog
 from coord.storage.recovery import open_log
 from coord.storage.snapshots import SnapshotReader, SnapshotWriter
@@ -172,7 +172,7 @@ class BusyLoop:
         self._last = now
 
 
-def change(tree: TreeStore, nodes: int, seed: int) -> Flush:
+def change(tree: TreeStore, nodes: int, seed: int) -> CheckpointWriter:
     """Change some nodes all over the tree and freeze."""
     draw = random.Random(seed)
     for number in draw.sample(range(nodes), min(BATCH, nodes)):
@@ -180,7 +180,7 @@ def change(tree: TreeStore, nodes: int, seed: int) -> Flush:
     return tree.freeze(LogPosition(tree.point.index + 1, 1, 1), b"")
 
 
-def in_slices(flush: Flush, loop: BusyLoop) -> float:
+def in_slices(flush: CheckpointWriter, loop: BusyLoop) -> float:
     """The way of a replica: the thread commits, the loop fills between its rounds.
 
     Returns the time that the loop spent on it.
@@ -202,7 +202,7 @@ def in_slices(flush: Flush, loop: BusyLoop) -> float:
     return spent
 
 
-def in_the_thread(flush: Flush, loop: BusyLoop) -> float:
+def in_the_thread(flush: CheckpointWriter, loop: BusyLoop) -> float:
     """The other way: all of it in the thread."""
     flusher = Flusher()
     flusher.submit(flush.write)
@@ -215,7 +215,7 @@ def in_the_thread(flush: Flush, loop: BusyLoop) -> float:
 def measure_flush(path: Path, nodes: int) -> None:
     """Flush beside a busy loop, both ways."""
     tree = TreeStore.open(path)
-    ways: tuple[tuple[str, Callable[[Flush, BusyLoop], float], float], ...] = (
+    ways: tuple[tuple[str, Callable[[CheckpointWriter, BusyLoop], float], float], ...] = (
         ("in slices of 1 ms, switch interval 5 ms", in_slices, 0.005),
         ("in slices of 1 ms, switch interval 0.5 ms", in_slices, 0.0005),
         ("in the thread, switch interval 5 ms", in_the_thread, 0.005),

@@ -53,7 +53,7 @@ class AppliedState:
     def flush(self) -> None:
         """Write a checkpoint of what was applied."""
         if self.point != self._tree.point:
-            flush_all(self._tree, self.point, self.configuration)
+            write_checkpoint(self._tree, self.point, self.configuration)
 
 
 def operations_in(payload: bytes) -> int:
@@ -75,13 +75,13 @@ def _one_by_one(payload: bytes) -> Iterator[bytes]:
 
 def bring_up_to_date(tree: TreeStore, log: DurableLog, last: int) -> None:
     """Apply a log to a tree up to index `last`, and write a checkpoint."""
-    finish_flush(tree)
+    finish_checkpoint(tree)
     state = AppliedState(tree)
     state.apply_log(log, last)
     state.flush()
 
 
-def finish_flush(tree: TreeStore) -> None:
+def finish_checkpoint(tree: TreeStore) -> None:
     """Scrub the whole tree, and complete a checkpoint that a crash has interrupted."""
     while tree.scrub(LOOK_S):
         pass
@@ -91,8 +91,8 @@ def finish_flush(tree: TreeStore) -> None:
         tree.finish(unfinished)
 
 
-def flush_all(tree: TreeStore, point: LogPosition, configuration: bytes) -> None:
+def write_checkpoint(tree: TreeStore, point: LogPosition, configuration: bytes) -> None:
     """Write a checkpoint of the tree as the state at `point`."""
-    flush = tree.freeze(point, configuration)
-    flush.write()
-    tree.finish(flush)
+    writer = tree.freeze(point, configuration)
+    writer.write()
+    tree.finish(writer)

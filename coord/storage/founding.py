@@ -36,7 +36,12 @@ from coord.state.passwords import Algorithms, lockout
 from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
 from coord.storage.backups import BackupSummary, read
-from coord.storage.catch_up import AppliedState, bring_up_to_date, finish_flush, flush_all
+from coord.storage.catch_up import (
+    AppliedState,
+    bring_up_to_date,
+    finish_checkpoint,
+    write_checkpoint,
+)
 from coord.storage.device import flush_file
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder
 from coord.storage.errors import DataFolderError, StorageFailed
@@ -123,7 +128,7 @@ def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> st
 
 def _bring_forward(path: Path, later: Callable[[TreeStore], None]) -> None:
     with closing(TreeStore.open(path)) as tree:
-        finish_flush(tree)
+        finish_checkpoint(tree)
         later(tree)
 
 
@@ -269,7 +274,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
         # The position of an imaginary entry, so that no log of the old ensemble has this chain.
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
         refound(tree, configuration, time_ms)
-        flush_all(tree, point, encoded)
+        write_checkpoint(tree, point, encoded)
     finally:
         tree.close()
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)

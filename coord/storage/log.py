@@ -218,7 +218,7 @@ class DurableLog:
         return self._state.last_index
 
     @property
-    def settled_index(self) -> int:
+    def appended_index(self) -> int:
         """Index of the last entry, not counting the fast path's votes (`consensus.fast_path`)."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 

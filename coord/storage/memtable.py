@@ -1,7 +1,7 @@
-"""What lies in memory above LMDB: memtables with the changes, and a bounded cache of what was read.
+"""The tree's part in memory: memtables with recent changes, and a cache of what was read.
 
-Nodes and rows share one space of keys here: a path begins with `/` (47), a row's key with the
-number of its table (0 to 7).
+Znodes and rows share one key space here. A path begins with `/` (47), and a row's key with its
+table's number (0 to 7).
 """
 
 from bisect import bisect_left, insort
@@ -15,17 +15,17 @@ TABLE_PREFIXES: Final = tuple(bytes([table]) for table in Table)
 """What the keys of a table's rows begin with here and in LMDB."""
 
 PIECE_KEYS_MAX: Final = 1000
-"""To move half of them takes less than to find the place."""
+"""The most keys in one piece of `SortedKeys`; an insert moves half of them on average."""
 UNNAMED_MAX: Final = 32_000
 """Changed paths that the next listing may have to sort by parent, which takes 15 ms."""
 ITEM_BYTES: Final = 220
-"""What one record costs beside its key and its bytes: two headers, a place in a dictionary."""
+"""The memory of one record beside its key and bytes: two object headers and a dictionary slot."""
 _TRACE_BYTES: Final = 50
-"""What is left of a node that is forgotten: its path, until the next flush."""
+"""What a forgotten znode still takes until the next checkpoint, beside its path."""
 
 
 class Missing(Enum):
-    """Not known here; None means known not to exist."""
+    """A key that is not in memory. None, by contrast, means that the key does not exist."""
 
     MISSING = "missing"
 
@@ -34,19 +34,19 @@ MISSING: Final = Missing.MISSING
 
 
 class SortedKeys:
-    """Keys in order, in short pieces: what is inserted into one long list moves all behind it.
+    """A sorted list of keys, kept in short pieces so that an insert moves few of them.
 
-    A hundred thousand ephemeral nodes that end at once would take seconds for that.
+    With one long list, deleting 100,000 ephemeral znodes at once would take seconds.
     """
 
     def __init__(self) -> None:
         self._pieces: list[list[bytes]] = []
-        """None is empty."""
+        """No piece is empty."""
         self._lasts: list[bytes] = []
-        """The last key of each."""
+        """The last key of each piece."""
 
     def add(self, key: bytes) -> None:
-        """Enter a key that is not there."""
+        """Insert a new key."""
         if not self._pieces:
             self._pieces.append([key])
             self._lasts.append(key)
@@ -62,7 +62,7 @@ class SortedKeys:
         self._lasts[-1] = self._pieces[-1][-1]
 
     def beginning(self, prefix: bytes) -> list[bytes]:
-        """Return the keys that begin so."""
+        """Return the keys with this prefix."""
         found: list[bytes] = []
         for at in range(bisect_left(self._lasts, prefix), len(self._pieces)):
             piece = self._pieces[at]
@@ -75,23 +75,23 @@ class SortedKeys:
         return found
 
     def onward(self, least: bytes) -> Iterator[bytes]:
-        """Go through the keys from this one on; none is added meanwhile."""
+        """Yield the keys from `least` on. No key may be added meanwhile."""
         for at in range(bisect_left(self._lasts, least), len(self._pieces)):
             piece = self._pieces[at]
             yield from piece[bisect_left(piece, least) :]
 
 
 class Memtable:
-    """Changes since a flush, the newest of each node and row."""
+    """The newest change of each znode and row since a checkpoint began."""
 
     def __init__(self) -> None:
         self.records: dict[bytes, bytes | None] = {}
-        """The record, or None for what was deleted."""
+        """None marks a deletion."""
         self.size = 0
-        """Bytes of memory, about."""
-        # Nodes that may stand below, in LMDB or the memtable before. Others can be forgotten.
+        """The approximate memory use, in bytes."""
+        # Znodes that LMDB or the frozen memtable may have. Any other can be forgotten.
         self._known_below: set[bytes] = set()
-        # Paths that were put or deleted, and do not stand in `_names` yet: few memtables are asked.
+        # Changed paths that are not in `_names` yet; most memtables are never asked for names.
         self._unnamed: list[bytes] = []
         # By parent: the names that were put (True) or deleted (False).
         self._names: dict[bytes, dict[bytes, bool]] = {}
@@ -99,7 +99,7 @@ class Memtable:
         self._rows: list[SortedKeys] = [SortedKeys() for _ in Table]
 
     def add_node(self, path: bytes, record: bytes) -> None:
-        """Put a node that is not there, but may have been."""
+        """Put a znode that does not exist, though it may have been deleted here."""
         records = self.records
         before = len(records)
         records[path] = record
@@ -109,10 +109,7 @@ class Memtable:
             self.size += ITEM_BYTES + len(path)
 
     def change_node(self, path: bytes, record: bytes | None) -> bool:
-        """Put or delete a node; whether that was done before.
-
-        If it was, no cache holds it.
-        """
+        """Put or delete a znode; return whether it had changed before, and so is in no cache."""
         old = self.records.get(path, MISSING)
         self.records[path] = record
         if record is not None:
@@ -128,7 +125,7 @@ class Memtable:
         return True
 
     def forget_node(self, path: bytes) -> bool:
-        """Delete a node that was made since the flush, as a lock's; False when it is older."""
+        """Forget a znode that was created in this memtable; return False for any other."""
         record = self.records.get(path)
         if record is None or path in self._known_below:
             return False
@@ -138,7 +135,7 @@ class Memtable:
         return True
 
     def change_row(self, table: Table, row: bytes, value: bytes | None) -> bool:
-        """Likewise a row; `row` is its key behind the table's prefix."""
+        """Like `change_node`, for a row. `row` includes the table's prefix."""
         old = self.records.get(row, MISSING)
         self.records[row] = value
         if value is not None:
@@ -156,13 +153,13 @@ class Memtable:
         return self._names.get(parent, _NO_NAMES)
 
     def rows_changed(self, table: Table, prefix: bytes) -> list[bytes]:
-        """Return the changed rows of a table whose keys begin so, sorted."""
+        """Return the changed rows of a table that have this prefix, sorted."""
         return self._rows[table].beginning(prefix)
 
     def rows_onward(
         self, table: Table, prefix: bytes, least: bytes
     ) -> Iterator[tuple[bytes, bytes | None]]:
-        """Go through those rows from one on, one by one, with their values."""
+        """Yield the changed rows with this prefix and their values, from `least` on."""
         for row in self._rows[table].onward(least):
             if not row.startswith(prefix):
                 return
@@ -174,7 +171,7 @@ class Memtable:
             self._name()
 
     def _name(self) -> None:
-        """Enter the paths of the last changes under their parents."""
+        """Enter the paths of `_unnamed` into `_names`."""
         for path in self._unnamed:
             parent, _, name = path.rpartition(b"/")
             if name:  # the root is nobody's child
@@ -190,21 +187,21 @@ _NO_NAMES: Final[dict[bytes, bool]] = {}
 
 
 class RecordCache:
-    """Records read from LMDB, in two generations; bounded in bytes, each to half of it.
+    """Caches records read from LMDB, in two generations of half the size limit each.
 
-    What is used while it is in the old generation moves to the young one. When the young one is
-    full it becomes the old one, and what was not used since is forgotten.
+    A hit in the old generation moves the record to the young one. When the young generation is
+    full, it replaces the old one.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self.young: dict[bytes, bytes | None] = {}
-        """Looked into first, by the reader itself: most reads end there."""
+        """Readers look here directly, because most reads end here."""
         self._old: dict[bytes, bytes | None] = {}
         self._bytes_max = bytes_max
         self._young_bytes = 0
 
     def promoted(self, key: bytes) -> bytes | Missing | None:
-        """Return what the old generation has, and make it young."""
+        """Move a record from the old generation to the young one, and return it."""
         record = self._old.get(key, MISSING)
         if record is not MISSING:
             del self._old[key]
@@ -212,7 +209,7 @@ class RecordCache:
         return record
 
     def add(self, key: bytes, record: bytes | None) -> None:
-        """Remember what was read; None that there is nothing."""
+        """Cache a record; None caches that there is none."""
         self.young[key] = record
         self._young_bytes += ITEM_BYTES + len(key) + (len(record) if record is not None else 0)
         if self._young_bytes * 2 > self._bytes_max:

@@ -8,7 +8,7 @@ from pathlib import Path
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import HardState
 from coord.storage.backups import Backup
-from coord.storage.catch_up import bring_up_to_date, finish_flush
+from coord.storage.catch_up import bring_up_to_date, finish_checkpoint
 from coord.storage.errors import DamagedEntry, DamagedLog, DataFolderError, LostLog
 from coord.storage.folder import DataFolder, give_to_owner, replica_of
 from coord.storage.storage import Storage
@@ -91,7 +91,7 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
         if len(trees) != 1:
             raise DamagedLog(nothing)
         with closing(TreeStore.open(folder.tree_path(trees[0]))) as tree:
-            finish_flush(tree)
+            finish_checkpoint(tree)
             if not tree.configuration:  # it has no checkpoint, or its transfer did not end
                 raise DamagedLog(nothing)
             yield tree

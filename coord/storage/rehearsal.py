@@ -14,7 +14,7 @@ from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.operations.machine import StateMachine
 from coord.state.tree import recompute_digest
 from coord.storage.backups import BackupSummary
-from coord.storage.catch_up import finish_flush
+from coord.storage.catch_up import finish_checkpoint
 from coord.storage.errors import DamagedTree
 from coord.storage.founding import NewEnsemble, restore
 from coord.storage.replay import WantedState, restore_moment
@@ -53,7 +53,7 @@ def _data_folder() -> Iterator[Path]:
     with scratch_folder("coord-rehearsal-", Path(os.environ.get("TMPDIR") or SCRATCH)) as scratch:
         yield scratch / "data"
         with closing(Storage.open(scratch / "data", _ALONE.replica)) as storage:
-            finish_flush(storage.tree)
+            finish_checkpoint(storage.tree)
             if recompute_digest(storage.tree) != StateMachine(storage.tree).digest:
                 raise DamagedTree("the restored znodes do not have the digest that they should")
 

@@ -1,19 +1,18 @@
-"""The tree of one replica: znodes and rows, in LMDB as of the last flush, in memory what is newer.
+"""The tree of one replica: znodes and rows, in LMDB up to the last checkpoint and then in memory.
 
-A record is looked for in the cache (read from LMDB before and not changed since), in the active
-memtable (changed since the last freeze), in the frozen memtable (being flushed), then in LMDB.
+A read tries the cache, the active memtable, the frozen memtable (whose checkpoint is being
+written), and then LMDB. The cache holds only unchanged records.
 
 Rules
 
-1. LMDB holds the state after one entry of the log, whole: see `flush.py`. Only what is committed,
-   and durable in this replica's own log, may be frozen: the driver freezes at an index up to which
-   both hold, so that a tree on disk never knows more than the log beside it.
-2. `finish` opens the read transaction that sees a flush and drops the frozen memtable in one step,
-   so no reader ever misses a change or sees the tree without it.
-3. Values leave LMDB as copies; nothing refers into the map once a call is over.
-4. Nothing grows with the tree: cache and memtables are bounded in bytes, the former here, the
-   latter by the driver, which freezes at its bound and holds writes back at a greater one.
-5. No page is used, and none said to lack a key, that was not looked at: see `pages`.
+1. LMDB holds the state after one log entry (`checkpoint.py`). The driver freezes only entries that
+   are committed and durable in this replica's log, so the tree is never ahead of the log.
+2. `finish` renews the read transaction and drops the frozen memtable in one step, so no reader
+   misses a change.
+3. Values leave LMDB as copies; nothing points into the map after a call.
+4. Memory does not grow with the tree. The cache limits itself. The driver limits the memtables: it
+   freezes at one size, and holds writes back at a larger one.
+5. No page is used before it is checked (`pages`).
 """
 
 from collections.abc import Generator, Iterator
@@ -26,10 +25,16 @@ from coord.consensus.log import LogPosition
 from coord.state.paths import last_slash
 from coord.state.record import children_of
 from coord.state.store import PATH_KEY, Store, Table
+from coord.storage.checkpoint import (
+    CHECKPOINT_LIMITS,
+    CheckpointLimits,
+    CheckpointWriter,
+    SortedChanges,
+    read_journal,
+)
 from coord.storage.checksum import verified
 from coord.storage.environment import DATA, FOLDER_MODE, Environment
 from coord.storage.errors import DamagedTree
-from coord.storage.flush import FLUSH_LIMITS, Flush, FlushLimits, SortedChanges, read_journal
 from coord.storage.memtable import MISSING, TABLE_PREFIXES, Memtable, RecordCache
 from coord.storage.pages import Scrub, check_pages
 from coord.storage.tree_file import (
@@ -50,14 +55,14 @@ from coord.storage.tree_file import (
 )
 
 MAP_BYTES: Final = 1 << 40
-"""Addresses set aside: more than any tree of this kind needs."""
+"""Reserved address space, more than any tree needs."""
 CHECKED_BYTES_MAX: Final = 4 << 20
-"""Files up to this size are looked at in full at the start: 0.1 s."""
+"""A file up to this size is checked in full at the start: 0.1 s."""
 CACHE_BYTES: Final = 16 << 20
-"""Hot records kept in memory, unless told otherwise."""
+"""The default size of the cache."""
 
-_STEP_BYTES: Final = 16 << 10  # in a walk, a longer path is several steps
-_CHECKSUM_SPACE: Final = 4  # what stands before the key in the value of the PATH_KEY row
+_STEP_BYTES: Final = 16 << 10  # a longer path counts as several steps of a walk
+_CHECKSUM_SPACE: Final = 4  # the bytes before the key in the row PATH_KEY
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
 _Rows = Iterator[tuple[bytes, bytes | None]]
 """Rows in the order of their keys; None for one that was deleted."""
@@ -67,7 +72,11 @@ class TreeStore(Store):
     """The state, kept in LMDB; belongs to the loop's thread."""
 
     def __init__(
-        self, environment: Environment, cache_bytes: int, limits: FlushLimits, scrub: Scrub | None
+        self,
+        environment: Environment,
+        cache_bytes: int,
+        limits: CheckpointLimits,
+        scrub: Scrub | None,
     ) -> None:
         """Use `open` or `create`."""
         self._scrub = scrub
@@ -79,9 +88,9 @@ class TreeStore(Store):
         self._frozen: Memtable | None = None
         self._frozen_records = _NOTHING
         self._path_key: bytes | None = None
-        self._keys = PathKeys(b"")  # until the row of the path key is put: no node comes before
+        self._keys = PathKeys(b"")  # replaced when the row PATH_KEY is put, before any znode
         self._limits = limits
-        self._flush: Flush | None = None
+        self._flush: CheckpointWriter | None = None
         self._flushed = Checkpoint()
         self._read_state()
 
@@ -91,10 +100,10 @@ class TreeStore(Store):
         path: Path,
         *,
         cache_bytes: int = CACHE_BYTES,
-        limits: FlushLimits = FLUSH_LIMITS,
+        limits: CheckpointLimits = CHECKPOINT_LIMITS,
         map_bytes: int = MAP_BYTES,
     ) -> "TreeStore":
-        """Make an empty tree, durably, in a folder that is not there yet."""
+        """Create an empty tree, durably, in a new folder."""
         path.mkdir(FOLDER_MODE)
         tree = cls.open(path, cache_bytes=cache_bytes, limits=limits, map_bytes=map_bytes)
         tree.file.environment.sync()
@@ -106,14 +115,11 @@ class TreeStore(Store):
         path: Path,
         *,
         cache_bytes: int = CACHE_BYTES,
-        limits: FlushLimits = FLUSH_LIMITS,
+        limits: CheckpointLimits = CHECKPOINT_LIMITS,
         map_bytes: int = MAP_BYTES,
         checked_bytes_max: int = CHECKED_BYTES_MAX,
     ) -> "TreeStore":
-        """Open a tree as of its last flush; reads a bounded amount, however large it is.
-
-        A small one is looked at in full; a large one is, too, but in the course of time.
-        """
+        """Open a tree at its last checkpoint. A large one is checked later, by `scrub`."""
         file = path / DATA
         scrub: Scrub | None = None
         environment: Environment | None = None
@@ -135,9 +141,9 @@ class TreeStore(Store):
             raise
 
     def scrub(self, seconds: float) -> bool:
-        """Look at more of a large tree, for about so long; whether there is more to look at.
+        """Check more of a large tree, for about so many seconds; return whether more is left.
 
-        Until then nothing is to be frozen or shared.
+        The tree cannot be frozen or shared until nothing is left.
         """
         if self._scrub is not None:
             self._scrub.run(seconds)
@@ -147,22 +153,22 @@ class TreeStore(Store):
 
     @property
     def point(self) -> LogPosition:
-        """The place in the log of which the tree on disk is the state."""
+        """The log position of the last checkpoint."""
         return self._flushed.position
 
     @property
     def configuration(self) -> bytes:
-        """What `freeze` was given with that place; b"" at first."""
+        """The encoded configuration of the last checkpoint; b"" at first."""
         return self._flushed.configuration
 
     @property
     def overlay_bytes(self) -> int:
-        """Memory of the changes since the last freeze: when to freeze again."""
+        """The size of the active memtable, which tells when to freeze."""
         return self._active.size
 
     @property
     def unflushed_bytes(self) -> int:
-        """Memory of all changes that are not folded yet: when to hold writes back."""
+        """The size of both memtables, which tells when to hold writes back."""
         return self._active.size + (0 if self._frozen is None else self._frozen.size)
 
     def get(self, path: bytes) -> bytes | None:
@@ -177,7 +183,7 @@ class TreeStore(Store):
         return record
 
     def lacks(self, path: bytes, parent: bytes, name: bytes) -> bool:
-        """Whether a node does not exist. Behind all names in LMDB, no cache needs to be asked."""
+        """Tell whether a znode is absent. A name above all names in LMDB needs no lookup there."""
         if not self._bounds.excludes(parent, name):
             return self.get(path) is None
         record = self._active.records.get(path, MISSING)
@@ -186,11 +192,11 @@ class TreeStore(Store):
         return record is MISSING or record is None
 
     def lags(self) -> bool:
-        """Whether half as much has changed during a flush as that flush holds."""
+        """Tell whether the active memtable has grown to half the size of the frozen one."""
         return self._frozen is not None and 2 * self._active.size > self._frozen.size
 
     def add(self, path: bytes, record: bytes) -> None:
-        """Create a node that does not exist: the cache holds none of these."""
+        """Create a znode that does not exist; the cache never holds such a path."""
         self._active.add_node(path, record)
 
     def put(self, path: bytes, record: bytes) -> None:
@@ -210,12 +216,12 @@ class TreeStore(Store):
         return list(self._names(self._view, path, changed))
 
     def listing(self, path: bytes) -> StoredListing:
-        """Return the names of a node's children as they are now, to be taken over time."""
+        """Return a listing of a znode's children as they are now."""
         view, changed = self._view.hold(), dict(self._names_changed(path))
         return StoredListing(view, self._names(view, path, changed))
 
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
-        """Go through the records at and below a path, as they are at the first step."""
+        """Yield the records at and below a path, as of the first step; None for an empty step."""
         top, below = self.get(path), path + b"/"
         newer, older = dict(self._active.records), self._frozen_records
         view = self._view.hold()
@@ -245,7 +251,7 @@ class TreeStore(Store):
             view.release()
 
     def row_listing(self, table: Table, prefix: bytes) -> StoredListing:
-        """Return the values of the rows that begin so, as they are now, to be taken over time."""
+        """Return a listing of the values of the rows with this prefix, as they are now."""
         start = TABLE_PREFIXES[table] + prefix
         view, changed = self._view.hold(), self._rows_changed(table, start)
         return StoredListing(view, self._values(view, start, changed))
@@ -279,9 +285,9 @@ class TreeStore(Store):
     def rows(
         self, table: Table, prefix: bytes = b"", least: bytes = b""
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Go through the rows whose keys begin with the prefix, in the order of their keys.
+        """Yield the rows with this prefix, in key order.
 
-        Nothing is put, deleted or finished while the iterator is in use.
+        The tree must not change, and no checkpoint may finish, while the iterator is in use.
         """
         start = TABLE_PREFIXES[table] + prefix
         first = TABLE_PREFIXES[table] + max(prefix, least)
@@ -293,43 +299,39 @@ class TreeStore(Store):
             if value is not None:
                 yield row[1:], value
 
-    def freeze(self, point: LogPosition, configuration: bytes) -> Flush:
-        """Begin to flush all changes so far: they are the state after the entry at `point`.
+    def freeze(self, point: LogPosition, configuration: bytes) -> CheckpointWriter:
+        """Begin a checkpoint of all changes so far, which are the state at `point` (rule 1).
 
-        That entry is committed, and durable in this replica's own log. Costs the same however much
-        was changed. See `Flush` for what follows; then `finish`.
+        This takes constant time. Run the returned writer to its end, then call `finish`.
         """
-        assert self._flush is None, "one flush at a time"
+        assert self._flush is None, "one checkpoint at a time"
         assert point.index >= self.point.index, "a tree never goes back"
         assert self._scrub is None, "not all was looked at"
         self._frozen, self._active = self._active, Memtable()
         self._frozen_records = self._frozen.records
-        self._flush = self._new_flush(Checkpoint(point, configuration))
+        self._flush = self._new_writer(Checkpoint(point, configuration))
         return self._flush
 
-    def unfinished(self) -> Flush | None:
-        """Return the flush that the last process left unfinished: to be done before `freeze`."""
+    def unfinished(self) -> CheckpointWriter | None:
+        """Return the checkpoint that the last process left unfinished; it precedes `freeze`."""
         return self._flush
 
-    def finish(self, flush: Flush) -> None:
-        """Show a flush that is done: from now on its changes are read from LMDB."""
-        assert flush is self._flush, "not the flush that was begun"
-        assert flush.is_done, "not all is written"
+    def finish(self, writer: CheckpointWriter) -> None:
+        """Finish a written checkpoint: its changes are read from LMDB from now on."""
+        assert writer is self._flush, "not the checkpoint that was begun"
+        assert writer.is_done, "not all is written"
         self._view.release()
         self._view = SharedTransaction(self._file)
         self._bounds = NameBounds(self._view.transaction, self._file.nodes)
-        self._flushed = flush.checkpoint
+        self._flushed = writer.checkpoint
         self._frozen = None
         self._frozen_records = _NOTHING
         self._flush = None
 
     def share(self) -> tuple[SharedTransaction, Checkpoint] | None:
-        """Return what a transfer reads: the tree as of `point`.
-
-        None while only part is folded, or looked at.
-        """
-        is_partly_folded = self._flush is not None and self._flush.checkpoint is self._flushed
-        if is_partly_folded or self._scrub is not None:
+        """Return a view of the last checkpoint; None during a scrub or an unfinished merge."""
+        is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
+        if is_partly_merged or self._scrub is not None:
             return None
         return self._view.hold(), self._flushed
 
@@ -339,14 +341,14 @@ class TreeStore(Store):
         return self._file
 
     def close(self) -> None:
-        """Let go of the file; a flush under way must have been aborted."""
+        """Close the file. A checkpoint in progress must have been aborted."""
         self._view.release()
         self._file.environment.close()
         if self._scrub is not None:
             self._scrub.close()
 
     def _read_state(self) -> None:
-        """Find out where the tree on disk stands."""
+        """Read the last checkpoint's position, and its journal if that is not merged yet."""
         if self._scrub is not None:
             self._scrub.look_at_all(b"state")
             self._scrub.look_at_all(b"journal")
@@ -361,24 +363,25 @@ class TreeStore(Store):
         if path_key is not None:
             self._key_paths(path_key)
         if self._frozen is not None:
-            self._flush = self._new_flush(self._flushed)
-            self._flush.resume()
+            self._flush = self._new_writer(self._flushed, has_journal=True)
 
-    def _new_flush(self, checkpoint: Checkpoint) -> Flush:
+    def _new_writer(self, checkpoint: Checkpoint, *, has_journal: bool = False) -> CheckpointWriter:
         assert self._frozen is not None
         records = self._frozen.records
         changes = SortedChanges(records, self._keys, self._bounds, self._limits.run)
-        return Flush(self._file, checkpoint, changes, self._limits)
+        return CheckpointWriter(
+            self._file, checkpoint, changes, self._limits, has_journal=has_journal
+        )
 
     def _key_paths(self, row: bytes) -> None:
-        """Take the key of all paths from its row, before there is any path."""
+        """Take the secret for hashing paths from its row."""
         secret = row[_CHECKSUM_SPACE:]
         assert self._path_key in (None, secret), "the path key never changes"
         self._path_key = secret
         self._keys = PathKeys(secret)
 
     def _read_node(self, path: bytes) -> bytes | None:
-        """Return a node that no memtable has, and remember it."""
+        """Read and cache a znode that is in no memtable."""
         record = self._cache.promoted(path)
         if record is not MISSING:
             return record
@@ -406,7 +409,7 @@ class TreeStore(Store):
         return record
 
     def _read_row(self, row: bytes) -> bytes | None:
-        """Return a row that no memtable has, and remember it, also when there is none."""
+        """Read and cache a row that is in no memtable, even if it does not exist."""
         value = self._cache.promoted(row)
         if value is MISSING:
             if self._scrub is not None:
@@ -420,7 +423,7 @@ class TreeStore(Store):
         return value
 
     def _names_changed(self, path: bytes) -> dict[bytes, bool]:
-        """Return the children that LMDB does not know as they are: there (True) or gone."""
+        """Return the children that changed in the memtables: True if they exist now."""
         parent = b"" if path == b"/" else path
         changed = self._active.names_changed(parent)
         if self._frozen is not None:
@@ -428,7 +431,7 @@ class TreeStore(Store):
         return changed
 
     def _rows_changed(self, table: Table, start: bytes) -> dict[bytes, bytes | None]:
-        """Return the rows that begin so and that LMDB does not know as they are."""
+        """Return the rows with this prefix that changed in the memtables."""
         changed: dict[bytes, bytes | None] = {}
         for memtable in (self._frozen, self._active):
             if memtable is not None:
@@ -440,7 +443,7 @@ class TreeStore(Store):
     def _names(
         self, view: SharedTransaction, path: bytes, changed: dict[bytes, bool]
     ) -> Generator[bytes, None, None]:
-        """Go through the names of a node's children, as of a view and the changes above it."""
+        """Yield a znode's children, from a view and the changes since."""
         yield from stored_names(view, self._scrub, self._file, self._keys, path, changed)
         for name, is_there in changed.items():
             if is_there:
@@ -449,7 +452,7 @@ class TreeStore(Store):
     def _values(
         self, view: SharedTransaction, start: bytes, changed: dict[bytes, bytes | None]
     ) -> Generator[bytes, None, None]:
-        """Go through the values of the rows that begin so, as of a view and changes above it."""
+        """Yield the values of the rows with this prefix, from a view and the changes since."""
         for row, value in stored_rows(view, self._scrub, self._file, start):
             if row not in changed:
                 yield value

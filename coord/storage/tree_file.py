@@ -3,7 +3,7 @@
     nodes     hash of the parent's path, 16 bytes | 0 | name                 -> record
               hash of the parent's path, 16 bytes | 1 | hash of the name, 32 -> length, name, record
     rows      table | key                                                    -> value
-    journal   number of a piece                                              -> piece: see `flush`
+    journal   number of a piece: see `checkpoint`                            -> piece
     state     `point`; and `journal`, the number of pieces, while a journal is being merged
 
 Every value has a checksum. LMDB's keys have at most 511 bytes, so names over 494 bytes use the

@@ -2,7 +2,7 @@
 
 A flush is begun when the changes since the last one, or the log that a restart would have to read,
 reach FLUSH_BYTES. Its commits run in the flusher's thread, its puts here in slices of FILL_S: see
-`coord.storage.flush`. Before the first one, the rest of a large tree is looked at in such slices.
+`coord.storage.checkpoint`. Before the first one, a large tree is scrubbed in such slices.
 """
 
 import time
@@ -12,7 +12,7 @@ from typing import Final
 from coord.consensus.log import LogEntry, LogPosition
 from coord.replica.disk_reserve import DiskReserve
 from coord.storage.backups import Backup
-from coord.storage.flush import Flush
+from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
 from coord.tasks.log_retention import BITE_BYTES, BITE_ENTRIES, LogRetention
@@ -45,7 +45,7 @@ class Checkpointer:
         self.tell = tell
         self._storage = storage
         self._flusher = flusher
-        self._flush: Flush | None = None
+        self._flush: CheckpointWriter | None = None
         """The one under way, if any."""
         self._flush_number = 0
         """The log write that must be durable before its first commit."""
@@ -168,16 +168,16 @@ class Checkpointer:
             or now_ms - self._flushed_ms > after_ms
         )
 
-    def _begin(self, flush: Flush, number: int) -> None:
+    def _begin(self, flush: CheckpointWriter, number: int) -> None:
         self._flush = flush
         self._flush_number = number
         self._started = False
         self._filling = False
 
-    def _commit(self, flush: Flush) -> None:
+    def _commit(self, flush: CheckpointWriter) -> None:
         self._flusher.submit(flush.commit, lambda _none: self._committed(flush))
 
-    def _committed(self, flush: Flush) -> None:
+    def _committed(self, flush: CheckpointWriter) -> None:
         if self._flush is not flush:
             return
         if flush.is_done:
@@ -236,7 +236,7 @@ class Checkpointer:
     @property
     def readable_index(self) -> int:
         """The last entry that `entries` can return."""
-        return min(self.applied_index, self._storage.log.settled_index)
+        return min(self.applied_index, self._storage.log.appended_index)
 
     def _flush_soon(self) -> None:
         self._unflushed_bytes = max(self._unflushed_bytes, FLUSH_BYTES + 1)

@@ -16,7 +16,7 @@ from coord.state.record import HEAD, STAT, NodeKind, sealed
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
 from coord.storage.backups import Backup
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.mapped import release_pages, releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.tree import TreeStore
@@ -63,14 +63,14 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
             tree.place(path, record_of(path, znode))
         if store.overlay_bytes > FLUSHED_BYTES:
             tree.save()
-            flush_all(store, point, configuration)
+            write_checkpoint(store, point, configuration)
             release_pages(store)
     genesis.place_configuration(tree)
     sessions = SessionTable(tree)
     for session, timeout_ms in znodes.owners():
         sessions.adopt(session, timeout_ms)
     tree.save()
-    flush_all(store, point, configuration)
+    write_checkpoint(store, point, configuration)
 
 
 def record_of(path: bytes, znode: StoredZnode) -> bytes:

@@ -7,7 +7,7 @@ import pytest
 
 from coord.state.record import HEAD_AT, sealed
 from coord.state.store import PATH_KEY, Table
-from coord.storage.catch_up import bring_up_to_date, flush_all
+from coord.storage.catch_up import bring_up_to_date, write_checkpoint
 from coord.storage.storage import Storage
 from coord.storage.tree_file import PathKeys
 from tests.ensemble.processes import wait_for
@@ -73,7 +73,7 @@ def test_a_state_that_differs_from_the_leaders_is_replaced_by_the_leaders(ensemb
     assert record is not None
     wrong = record[HEAD_AT:].replace(b"value", b"wrong")  # whole by its checksum, all the same
     storage.tree.put(VICTIM.encode(), sealed(VICTIM.encode(), wrong))
-    flush_all(storage.tree, storage.tree.point, storage.tree.configuration)
+    write_checkpoint(storage.tree, storage.tree.point, storage.tree.configuration)
     old_tree = storage.log.tree
     storage.close()
 

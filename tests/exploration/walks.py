@@ -160,7 +160,7 @@ class WalkingReplica(ExploredReplica):
         disk.lose(walk.random.randint(0, len(disk.under_way)))
         lost = walk.random.choice((1, 1, 2, 5))
         if walk.random.random() < walk.weather.rot and len(disk.entries) > lost + 1:
-            is_vote = disk.last_index > disk.settled_index
+            is_vote = disk.last_index > disk.appended_index
             walk.happened["vote lost" if is_vote else "entry lost"] += 1
             disk.is_damaged = True
             del disk.entries[-lost:]

@@ -32,7 +32,7 @@ class SimulatedDisk(MemoryDisk):
         """Transactions that are not durable yet, or not seen."""
 
     @property
-    def settled_index(self) -> int:
+    def appended_index(self) -> int:
         """Where the log ends, without the votes behind it."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
@@ -143,7 +143,7 @@ class HostDisk(SimulatedDisk):
     @property
     def owes(self) -> bool:
         epoch, last_index = self.witnessed
-        return epoch == self.hard.current_epoch and self.settled_index < last_index
+        return epoch == self.hard.current_epoch and self.appended_index < last_index
 
     def store(self, persist: Persist) -> None:
         owed = self.owes
@@ -153,7 +153,7 @@ class HostDisk(SimulatedDisk):
         super().store(persist)
         self.new_chains += [entry.chain for entry in persist.entries]
         if not (owed and self.owes):
-            self.witnessed = (self.hard.current_epoch, self.settled_index)
+            self.witnessed = (self.hard.current_epoch, self.appended_index)
 
 
 class ReplicaDisk(HostDisk):

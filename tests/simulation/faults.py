@@ -207,7 +207,7 @@ class Nemesis:
     def _rot(self) -> None:
         victim = self._victim()
         if victim is not None and victim.disk.rot(self.random):
-            is_vote = max(victim.disk.unreadable, default=0) > victim.disk.settled_index
+            is_vote = max(victim.disk.unreadable, default=0) > victim.disk.appended_index
             self._count("bit rot among votes" if is_vote else "bit rot")
             if self.random.random() < 0.6:  # what is on a disk is read, mostly, after a restart
                 victim.stop()

@@ -19,14 +19,14 @@ from coord.consensus.effects import Persist
 from coord.consensus.log import LogPosition, position_after
 from coord.replica.driver import RecoveredState
 from coord.state.store import Store
-from coord.storage.flush import FLUSH_LIMITS, FlushLimits
+from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
 from coord.storage.storage import Storage
 from coord.tasks.checkpointer import Checkpointer
 from tests.simulation.device import Device
 from tests.simulation.disk import HostDisk
 from tests.simulation.invariants import require
 
-JOURNALED = FlushLimits(pages=2, records=4, piece_bytes=300, turn=2)
+JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
 """So small that a flush of the tree writes a journal, and takes several transactions."""
 
 
@@ -165,7 +165,7 @@ class FileStock:
         self._life = life
         self._world, self._disk = life.host.world, life.host.disk
         self._storage: Storage = self._disk.storage
-        self._limits = self._world.random.choice((FLUSH_LIMITS, JOURNALED))
+        self._limits = self._world.random.choice((CHECKPOINT_LIMITS, JOURNALED))
         self._storage.tree._limits = self._limits
         self._unflushed = 0
         self.snapshots = Checkpointer(self._storage, SimulatedWriter(life.host))

@@ -151,7 +151,7 @@ class Invariants:
         if stored >= 0:
             require(disk.hard.current_epoch >= epoch, "6: an adopted epoch is durable")
             if disk.hard.current_epoch == epoch:
-                require(disk.settled_index >= stored, "6: an acknowledged entry is durable")
+                require(disk.appended_index >= stored, "6: an acknowledged entry is durable")
             self._met(6)
 
     # ----------------------------------------------------------------------------- replicas

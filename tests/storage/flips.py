@@ -15,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 
 from coord.consensus.log import HardState, position_after
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.errors import Damaged
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD
@@ -38,7 +38,9 @@ def made(folder: Path) -> None:
         storage.log.write([persist(*batch, hard=hard)], max(0, place - 250), configuration=b"c")
         if place == FLUSHED:
             fill(storage.tree, 150)
-            flush_all(storage.tree, position_after(entries[FLUSHED - 1]), b"the configuration")
+            write_checkpoint(
+                storage.tree, position_after(entries[FLUSHED - 1]), b"the configuration"
+            )
     storage.close()
 
 

@@ -12,7 +12,7 @@ from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import HardState, LogEntry, LogPosition
 from coord.state.store import PATH_KEY, Store, Table
 from coord.storage import catch_up
-from coord.storage.flush import Flush
+from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.folder import DataFolder
 from coord.storage.log import DurableLog
 from coord.storage.recovery import open_log
@@ -91,10 +91,10 @@ def everything(store: Store) -> Everything:
 
 
 def flush_all(tree: TreeStore, index: int, configuration: bytes = b"") -> None:
-    catch_up.flush_all(tree, LogPosition(index, 1, index * 7), configuration)
+    catch_up.write_checkpoint(tree, LogPosition(index, 1, index * 7), configuration)
 
 
-def begin_flush(tree: TreeStore, index: int) -> Flush:
+def begin_flush(tree: TreeStore, index: int) -> CheckpointWriter:
     """Begin a flush with a journal, and come to its second commit."""
     flush = tree.freeze(LogPosition(index, 1, index), b"")
     flush.commit()

@@ -9,7 +9,7 @@ from coord.consensus.effects import Persist
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry, position_after
 from coord.operations.machine import StateMachine
 from coord.state.genesis import Settings
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.storage import Storage
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 from tests.operations.shell import MachineShell
@@ -80,4 +80,4 @@ class StoredReplica(StoredShell):
 
     def flush(self) -> None:
         """Let the tree on the disk be the state as it is now."""
-        flush_all(self.storage.tree, self.server.machine.point, self._machine.configuration)
+        write_checkpoint(self.storage.tree, self.server.machine.point, self._machine.configuration)

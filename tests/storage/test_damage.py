@@ -3,7 +3,7 @@
 import pytest
 
 from coord.consensus.log import HardState, position_after
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.errors import DamagedEntry
 from coord.storage.storage import Storage
 from tests.storage.samples import history, persist, plant, spoil
@@ -17,7 +17,7 @@ def path(tmp_path):
     storage = Storage.open(tmp_path / "data", 1)
     plant(storage.tree)
     storage.log.write([persist(*ENTRIES, hard=HardState(1, 1, 8, 0, position_after(ENTRIES[9])))])
-    flush_all(storage.tree, position_after(ENTRIES[3]), b"members")
+    write_checkpoint(storage.tree, position_after(ENTRIES[3]), b"members")
     storage.close()
     return tmp_path / "data"
 

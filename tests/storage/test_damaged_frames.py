@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from coord.consensus.log import HardState, VoteState, position_after
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
 from coord.storage.log_file import FLUSHED
@@ -102,7 +102,7 @@ def test_a_damaged_frame_that_the_tree_has_applied_needs_no_peer(storage, start,
     for index in range(3, 7):
         storage.log.write(appending(index, index))
     plant(storage.tree)
-    flush_all(storage.tree, position_after(ENTRIES[applied - 1]), b"configuration")
+    write_checkpoint(storage.tree, position_after(ENTRIES[applied - 1]), b"configuration")
     damage(folder, 0)
     log = start().log
     assert (log.base.index, log.read(applied + 1, 6, 1 << 20)) == (applied, ENTRIES[applied:6])

@@ -9,8 +9,8 @@ from coord.storage import snapshots, write_ahead
 from coord.storage.archive import ArchiveWriter, GapError, stretches_in
 from coord.storage.archive_scrub import READ_AGAIN_S, ArchiveScrub
 from coord.storage.backups import Backup
+from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import SnapshotError, TransferExpired
-from coord.storage.flush import FlushLimits
 from coord.storage.log_file import LARGE_BYTES
 from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
 from tests.episodes import twice
@@ -94,7 +94,7 @@ def test_a_checkpoint_leaves_no_change_in_memory(open_tree, pages):
         flush_all(tree, tree.point.index + 1)
         return found, listing._view._holders
 
-    tree = open_tree(limits=FlushLimits(pages=pages))
+    tree = open_tree(limits=CheckpointLimits(pages=pages))
     fill(tree, 30)
     flush_all(tree, 1)
     found = twice(tree, change_and_undo, may_differ=TREE_MOVES_ON, may_grow=TREE_CACHES)

@@ -178,7 +178,7 @@ def test_votes_behind_the_log_are_told_from_it(log, open_log):
     log = open_log()
     assert log.hard == hard
     assert log.last_index == 2
-    assert log.settled_index == 1
+    assert log.appended_index == 1
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.storage import snapshots
+from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.checksum import with_checksum
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
-from coord.storage.flush import FlushLimits
 from coord.storage.snapshots import SnapshotReader, SnapshotWriter
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import Checkpoint, PathKeys
@@ -78,7 +78,7 @@ def test_two_transfers_share_one_view_and_let_go_of_it(tree, tmp_path):
 
 
 def test_nothing_is_exported_while_an_old_flush_is_unfinished(tree, open_tree):
-    tree = open_tree(limits=FlushLimits(pages=0))
+    tree = open_tree(limits=CheckpointLimits(pages=0))
     tree.put(b"/new", b"x")
     flush = begin_flush(tree, 6)  # the journal is whole
     during = SnapshotReader.begin(tree)

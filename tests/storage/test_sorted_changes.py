@@ -3,7 +3,7 @@
 import pytest
 
 from coord.state.store import Table
-from coord.storage.flush import FlushLimits, SortedChanges
+from coord.storage.checkpoint import CheckpointLimits, SortedChanges
 from coord.storage.memtable import TABLE_PREFIXES, SortedKeys
 from coord.storage.tree_file import NameBounds, PathKeys
 from tests.storage.samples import fill, flush_all
@@ -16,7 +16,7 @@ KEYS = PathKeys(b"sixteen bytes ok")
 
 @pytest.fixture
 def tree(open_tree):
-    tree = open_tree(limits=FlushLimits(pages=1 << 30))
+    tree = open_tree(limits=CheckpointLimits(pages=1 << 30))
     fill(tree, 5000, parents=PARENTS, value=b"v" * 200)
     flush_all(tree, 1)
     return tree

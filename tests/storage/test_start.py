@@ -23,7 +23,7 @@ def storage(start):
 
 
 def flush_at(storage, entry, configuration=b""):
-    catch_up.flush_all(storage.tree, position_after(entry), configuration)
+    catch_up.write_checkpoint(storage.tree, position_after(entry), configuration)
 
 
 def test_the_first_start_makes_an_empty_tree_and_names_it(storage, start):

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from coord.consensus.log import LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.store import Table
-from coord.storage.flush import FlushLimits
+from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import everything, plant
@@ -18,7 +18,7 @@ HASHED = PathKeys(b"sixteen bytes ok").key_of(b"/" + b"x" * 600)[17:]
 """What the key of a long name has in its place: no name passes for it."""
 
 # A few records fill a transaction and a few bytes a piece of the journal.
-SMALL = FlushLimits(pages=12, records=3, step_bytes=2000, piece_bytes=50, run=2, turn=1)
+SMALL = CheckpointLimits(pages=12, records=3, step_bytes=2000, piece_bytes=50, run=2, turn=1)
 
 NAMES = st.sampled_from(
     [b"a", b"b", b"c", b"n" * NAME_MAX, b"n" * (NAME_MAX + 1), b"m" * 700, HASHED, b"\1", b"\xff"]

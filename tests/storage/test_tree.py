@@ -1,12 +1,14 @@
 """The tree store: what is kept, bounded and found damaged."""
 
+import random
+
 import pytest
 
 from coord.consensus.log import LogPosition
 from coord.state.record import STAT
 from coord.state.store import Table
+from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import DamagedTree
-from coord.storage.flush import FlushLimits
 from coord.storage.mapped import releasing
 from coord.storage.memtable import MISSING, UNNAMED_MAX, Memtable, RecordCache
 from coord.storage.tree_file import NAME_MAX, PathKeys
@@ -152,7 +154,7 @@ def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
 
 
 def test_damage_in_the_trees_own_state_is_found(open_tree, tmp_path):
-    tree = open_tree(limits=FlushLimits(pages=0))
+    tree = open_tree(limits=CheckpointLimits(pages=0))
     fill(tree, 20)
     begin_flush(tree, 1).abort()  # the journal is whole
     tree.close()
@@ -276,3 +278,37 @@ def test_a_subtree_that_is_closed_early_releases_its_view(tree):
     assert tree._view._holders == 2
     walk.close()
     assert tree._view._holders == 1
+
+
+def test_a_few_keys_are_right_in_every_order_of_changes_reads_and_checkpoints(tree):
+    """Each key meets each combination of cache, both memtables and LMDB many times."""
+    rng, held, writer = random.Random(1), {}, None
+    for step in range(4000):
+        name, action = rng.choice((b"a", b"b", b"c")), rng.random()
+        path, value = b"/few/" + name, b"%d" % step
+        if action < 0.25:
+            (tree.put if name in held else tree.add)(path, value)
+            tree.put_row(Table.ORIGINS, name, value)
+            held[name] = value
+        elif action < 0.55 and held.pop(name, None):
+            tree.delete(path)
+            tree.delete_row(Table.ORIGINS, name)
+        elif action < 0.92:
+            assert tree.lacks(path, b"/few", name) == (name not in held), step
+            assert tree.get(path) == tree.row(Table.ORIGINS, name) == held.get(name), step
+            assert sorted(tree.children(b"/few")) == sorted(held), step
+            assert dict(tree.rows(Table.ORIGINS)) == held, step
+        elif writer is None:
+            writer = tree.freeze(LogPosition(tree.point.index + 1, 1, 1), b"")
+        else:
+            writer.write()
+            writer = tree.finish(writer)
+
+
+def test_a_replaced_value_counts_once_in_the_size_of_a_memtable():
+    memtable, sizes = Memtable(), set()
+    for _ in range(3):
+        memtable.change_node(b"/a", bytes(100))
+        memtable.change_row(Table.ORIGINS, b"row", bytes(100))
+        sizes.add(memtable.size)
+    assert len(sizes) == 1

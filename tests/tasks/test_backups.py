@@ -19,7 +19,7 @@ from coord.operations.layout import BODY_AT
 from coord.state.permissions import SUPER
 from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.rehearsal import note_rehearsal
 from coord.tasks.backups import FLUSHED_WITHIN_S, IDLE_S, LiveBackups
 from coord.tasks.checkpointer import Checkpointer
@@ -206,7 +206,7 @@ async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(gu
             checkpointer.applied(checkpointer.applied_index + 1, 100, 0)
 
     ask(guarded, 0)
-    flush_all(guarded.storage.tree, LogPosition(10**9, 1, 1), b"")
+    write_checkpoint(guarded.storage.tree, LogPosition(10**9, 1, 1), b"")
     write()
     taken(guarded)
     assert checkpointer.trim_to() == begun

@@ -6,7 +6,7 @@ import pytest
 
 from coord.consensus.log import LogPosition, position_after
 from coord.replica.disk_reserve import MIB, Space
-from coord.storage.catch_up import flush_all
+from coord.storage.catch_up import write_checkpoint
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
 from coord.tasks import log_retention as module
@@ -71,7 +71,7 @@ def test_a_large_tree_is_looked_at_in_slices_before_it_is_flushed_or_sent(tmp_pa
     with closing(Storage.open(tmp_path, 1)) as storage:
         storage.log.write([persist(flushed, applied)])
         fill(storage.tree, 3000, value=bytes(1500))
-        flush_all(storage.tree, position_after(flushed), b"")
+        write_checkpoint(storage.tree, position_after(flushed), b"")
     with checkpointing(tmp_path) as checkpointer:
         slices = 0
         while checkpointer._flush is None:  # it is due
@@ -118,7 +118,7 @@ def test_where_the_disk_is_short_what_was_deleted_is_flushed_soon(checkpointer):
 )
 def test_the_log_is_given_up_in_bites_above_what_is_kept(checkpointer, size, tree_size, kept, bite):
     # Nothing below is needed for a restart.
-    flush_all(checkpointer._storage.tree, LogPosition(10**9, 1, 1), b"")
+    write_checkpoint(checkpointer._storage.tree, LogPosition(10**9, 1, 1), b"")
     bites = []
     for index in range(1, kept + 5 * bite + 1):
         before = checkpointer.trim_to()

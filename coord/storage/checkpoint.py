@@ -175,7 +175,7 @@ def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
 
 
 @frozen
-class FlushLimits:
+class CheckpointLimits:
     """The sizes of a checkpoint's steps."""
 
     pages: int = 4000
@@ -194,7 +194,7 @@ class FlushLimits:
     """Keys sorted at once: about 0.2 ms."""
 
 
-FLUSH_LIMITS: Final = FlushLimits()
+CHECKPOINT_LIMITS: Final = CheckpointLimits()
 
 _NONE: Final = 0xFFFFFFFF
 _ITEM: Final = Struct("<II")
@@ -202,7 +202,7 @@ _PIECE: Final = Struct(">I")
 _COUNT: Final = Struct(">I")
 
 
-class Flush:
+class CheckpointWriter:
     """One checkpoint in progress. Any failure is fatal.
 
     Alternate `commit` in one worker thread with `fill` in the loop until `is_done`, then call
@@ -214,9 +214,11 @@ class Flush:
         file: TreeFile,
         checkpoint: Checkpoint,
         changes: SortedChanges,
-        limits: FlushLimits,
+        limits: CheckpointLimits,
+        *,
+        has_journal: bool,
     ) -> None:
-        """Use `TreeStore.freeze`."""
+        """Use `TreeStore.freeze`. With `has_journal`, only the merge is left to do."""
         self.checkpoint = checkpoint
         self.is_done = False
         self._file = file
@@ -224,12 +226,8 @@ class Flush:
         self._transaction: Transaction | None = None
         self._limits = limits
         self._work = self._steps()
-        self._is_resumed = False
+        self._has_journal = has_journal
         self._is_exhausted = False
-
-    def resume(self) -> None:
-        """Skip to the merge, because the journal is already complete."""
-        self._is_resumed = True
 
     def commit(self) -> None:
         """Commit the filled transaction and begin the next one; blocks on the disk."""
@@ -272,7 +270,7 @@ class Flush:
     def _steps(self) -> Iterator[bool]:
         for _ in self._changes.gather():
             yield False
-        if self._is_resumed:
+        if self._has_journal:
             yield from self._merge()
         elif self._changes.pages_max > self._limits.pages:
             yield from self._write_journal()

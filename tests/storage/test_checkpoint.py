@@ -7,15 +7,15 @@ import pytest
 from coord.consensus.log import LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.store import Table
-from coord.storage.catch_up import finish_flush
+from coord.storage.catch_up import finish_checkpoint
+from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import DamagedTree, DiskFull, StorageFailed
-from coord.storage.flush import FlushLimits
 from coord.storage.tree import TreeStore
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
 
-SMALL = FlushLimits(pages=0, records=30, step_bytes=3000, turn=4)
+SMALL = CheckpointLimits(pages=0, records=30, step_bytes=3000, turn=4)
 """With a journal, and in many transactions."""
-LARGE = FlushLimits(turn=4)
+LARGE = CheckpointLimits(turn=4)
 """In one transaction."""
 
 
@@ -124,7 +124,7 @@ def test_a_checkpoint_without_a_journal_drops_an_incomplete_one(trees, open_tree
 
 
 def test_a_journal_is_merged_in_transactions_of_the_given_size(open_tree):
-    tree = open_tree(limits=FlushLimits(pages=0, records=40, turn=4))
+    tree = open_tree(limits=CheckpointLimits(pages=0, records=40, turn=4))
     fill(tree, 100)  # 212 records
     merging, commits = begin_flush(tree, 1), 0
     while not merging.is_done:
@@ -153,6 +153,6 @@ def test_a_complete_journal_is_merged_offline_unless_it_is_damaged(open_tree, is
         with pytest.raises(DamagedTree):
             open_tree()
     else:
-        finish_flush(open_tree(checked_bytes_max=0))
+        finish_checkpoint(open_tree(checked_bytes_max=0))
         tree = open_tree()
         assert (tree.unfinished(), everything(tree)) == (None, held)
