@@ -1,0 +1,528 @@
+"""Recipes in their rare moments: late replies, a suspended process, another writer in between."""
+
+import json
+import random
+import time
+import uuid
+from functools import partial
+
+import attrs
+import pytest
+import trio
+
+from coord import client
+from coord.client import mirror
+from coord.client.feed import READS_MIN
+from coord.client.recipes import lease_holder, strays
+from coord.client.recipes.health import HealthCheck
+from coord.wire.numbers import OpCode
+from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
+
+STRANGER = 77
+"""The owner of znodes that another client has created."""
+
+holds = pytest.mark.parametrize(
+    "take", [lambda zk: zk.lock("/x"), lambda zk: zk.lease("/x", 60)], ids=["lock", "lease"]
+)
+
+
+@pytest.fixture
+def suspensions():
+    """The seconds for which the process was suspended: its clock ran on, and Trio's did not."""
+    return []
+
+
+@pytest.fixture
+async def sleeper(fake, suspensions):
+    async with fake.connect(clock=lambda: trio.current_time() + sum(suspensions)) as zk:
+        yield zk
+
+
+# Holds.
+
+
+@holds
+async def test_a_body_that_ends_right_after_a_suspension_is_told_of_the_loss(
+    sleeper, suspensions, take
+):
+    with pytest.raises(client.LockLost, match="too old"):
+        async with take(sleeper):
+            suspensions.append(100)
+
+
+@holds
+async def test_the_first_task_to_run_after_a_block_finds_the_hold_ended(zk, take):
+    ended, seen = trio.Event(), []
+
+    async def ask(held):
+        await ended.wait()
+        seen.append(held.seconds_left())
+
+    async with trio.open_nursery() as nursery, take(zk) as held:
+        nursery.start_soon(ask, held)
+        await until_quiet()
+        ended.set()
+    assert seen == [0]
+
+
+async def test_a_lock_is_lost_with_any_of_its_aliases(fake, zk):
+    with trio.fail_after(1), pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lock("/x"):
+            await until_quiet()
+            fake.tree.delete(f"/x/{next(n for n in fake.tree.names('/x') if '__lock__' in n)}")
+            await trio.sleep_forever()
+    assert fake.tree.names("/x") == []
+
+
+async def test_no_body_begins_in_a_session_that_ended_while_the_reply_travelled(fake, zk):
+    def end_session():
+        first.end("it has expired")
+        fake.start_soon(expire)
+
+    async def expire():
+        for _ in range(50):
+            await trio.lowlevel.checkpoint()
+        fake.expire(first.id)
+
+    first, sessions = zk.session, []
+    fake.before(OpCode.GET_CHILDREN2, end_session)
+    async with zk.lock("/x", layout="kazoo") as held:
+        sessions.append(held.session)
+    assert sessions == [zk.session] != [first]
+
+
+async def test_a_release_without_a_server_takes_a_third_of_a_short_session_at_most(fake):
+    async with fake.connect(session_timeout=2.1) as zk:
+        async with zk.lock("/x"):
+            leave(fake, 1.5)
+            began = trio.current_time()
+        assert trio.current_time() - began == pytest.approx(0.7)
+
+
+async def test_a_znode_with_our_marker_and_another_owner_is_not_held(fake, zk):
+    def change_owner():
+        (name,) = fake.tree.names("/x")
+        fake.tree.delete(f"/x/{name}")
+        fake.tree.put(f"/x/{name}", b"", STRANGER)
+
+    await zk.create("/x")
+    fake.drop_reply(OpCode.CREATE2, then=change_owner)
+    async with zk.lock("/x", layout="kazoo"):
+        assert [fake.tree[f"/x/{name}"].owner for name in fake.tree.names("/x")] == [zk.session.id]
+
+
+async def test_a_task_that_gives_up_in_line_admits_nobody_beside_the_holder(fake, zk, nursery):
+    async with zk.lock("/x"):
+        nursery.start_soon(is_waited_for, zk.lock("/x"), 1)
+        nursery.start_soon(is_waited_for, zk.lock("/x"), 3)
+        await trio.sleep(2)
+        assert len(contenders(fake, "/x")) == 1
+        await trio.sleep(2)
+
+
+async def test_an_upgrade_that_another_task_waits_for_ends_with_the_session(fake, zk, other):
+    async def upgrade(reading):
+        with pytest.raises(client.SessionExpired):
+            async with reading.upgrade():
+                pytest.fail("another reader is inside")
+
+    async with other.read_lock("/x"), trio.open_nursery() as outside:
+        with pytest.raises(client.LockLost):
+            async with zk.read_lock("/x") as reading:
+                outside.start_soon(upgrade, reading)
+                await until_quiet()
+                fake.expire(zk.session.id)
+                await trio.sleep_forever()
+
+
+async def test_a_writer_behind_a_single_reader_is_described_as_waiting(zk, other, nursery):
+    async with zk.read_lock("/x"):
+        nursery.start_soon(is_waited_for, other.write_lock("/x"))
+        await until_quiet()
+        lock = await zk.describe_lock("/x")
+        await trio.sleep(2)
+    assert [[each.kind for each in side] for side in (lock.holders, lock.waiting)] == [
+        ["read"],
+        ["write"],
+    ]
+
+
+async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = attrs.evolve(killed.export_session(), timeout=30)
+        with pytest.raises(ZeroDivisionError):
+            async with killed.lock("/x"):
+                leave(fake)
+                raise ZeroDivisionError
+    fake.down = set()
+    async with fake.connect(session=exported) as heir:
+        await trio.sleep(29)
+        assert await heir.get_ephemerals() != []
+        await trio.sleep(2)
+        assert await heir.get_ephemerals() == []
+
+
+async def test_a_stored_fence_sees_a_token_that_its_server_has_yet_to_apply(fake, zk):
+    await zk.fence("/f").admit(5)
+    fake.before(OpCode.SYNC, partial(fake.tree.put, "/f", b"9"))
+    with pytest.raises(client.StaleToken):
+        await zk.fence("/f").admit(5)
+
+
+async def test_a_transaction_with_a_new_highest_token_commits(zk):
+    for token in (5, 6):
+        async with zk.transaction() as order:
+            await zk.fence("/f").admit(token, order)
+            order.create(f"/order-{token}")
+    assert await zk.exists("/order-6")
+
+
+# Leases.
+
+
+async def test_a_renewal_counts_from_when_it_was_sent(fake, sleeper, suspensions):
+    async with sleeper.lease("/x", 60) as lease:
+        full = lease.seconds_left()
+        fake.before(OpCode.MULTI, partial(suspensions.append, 15))
+        await trio.sleep(21)
+        assert suspensions == [15]
+        assert full - 17 < lease.seconds_left() <= full - 15
+
+
+async def test_a_contender_waits_a_second_longer_than_a_term_lasts(fake, zk):
+    now_ms = fake.tree.now_ms()
+    fake.tree.now_ms = lambda: now_ms
+    fake.tree.put("/x", b"term-theirs")
+    fake.tree.put("/x/term-theirs", b"6\n")
+    began = trio.current_time()
+    async with zk.lease("/x", 60):
+        assert trio.current_time() - began == pytest.approx(7, abs=0.1)
+
+
+async def test_a_holder_notices_a_suspension_within_a_second(fake, sleeper, suspensions):
+    with trio.fail_after(4), pytest.raises(client.LockLost, match="not answered in time"):
+        async with sleeper.lease("/x", 60):
+            await trio.sleep(0.5)
+            leave(fake, 5)
+            suspensions.append(100)
+            await trio.sleep_forever()
+
+
+async def test_a_release_leaves_the_name_of_another_term_alone(fake, zk):
+    async with zk.lease("/x", 60):
+        fake.tree.put("/x", b"term-theirs")
+    assert fake.tree["/x"].data == b"term-theirs"
+
+
+async def test_kazoo_keeps_a_lease_that_it_takes_just_before_we_get_its_lock(fake, zk):
+    def kazoo_takes_it(end):
+        record = {"version": 1, "holder": "kazoo", "end": f"{end}-01-01T00:00:00"}
+        fake.tree.put("/x/lease_holder", json.dumps(record).encode())
+
+    await zk.create("/x/clock", makepath=True)
+    kazoo_takes_it(2000)
+    fake.before(OpCode.CREATE2, partial(kazoo_takes_it, 2100))
+    assert await is_taken(zk.lease("/x", 60, wait=False))
+    assert b"2100" in fake.tree["/x/lease_holder"].data
+
+
+@pytest.mark.skipif(not hasattr(time, "tzset"), reason="the time zone cannot be set")
+@pytest.mark.parametrize("zone", ["UTC0", "JST-9", "EST5"])
+def test_kazoo_and_we_agree_on_the_end_of_a_lease_in_every_time_zone(zone):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", zone)
+        time.tzset()
+        try:
+            ours = json.loads(lease_holder.record("marker", 86_400.7))
+            theirs = client.Znode(json.dumps(ours | {"holder": "kazoo"}).encode(), None)
+            left = lease_holder.seconds_left(theirs, 86_390)
+        finally:
+            patch.undo()
+            time.tzset()
+    assert (ours["end"], left) == ("1970-01-02T00:00:01", 11)
+
+
+async def test_a_kept_znode_stays_when_another_has_written_the_same_data(fake, zk):
+    async with zk.keep("/x", b"same"):
+        fake.tree.put("/x", b"same")
+    assert fake.tree["/x"].data == b"same"
+
+
+async def test_a_kept_znode_goes_though_its_last_write_was_cancelled(fake, zk):
+    with trio.CancelScope() as writing:
+        async with zk.keep("/x") as kept:
+            fake.before(OpCode.SET_DATA, writing.cancel)
+            await kept.update(b"last")
+    assert (writing.cancelled_caught, fake.tree.get("/x")) == (True, None)
+
+
+# Elections, barriers and queues.
+
+
+def test_not_even_the_first_pause_is_longer_than_the_longest():
+    assert max(client.Backoff(first=10, longest=1, times=3).pauses()) <= 1
+
+
+async def test_a_leader_that_has_resigned_stands_again_after_a_second(zk):
+    began = []
+
+    async def work(term):
+        began.append(trio.current_time())
+        if len(began) == 1:
+            term.resign()
+            await trio.sleep_forever()
+
+    await zk.run_leader("/svc", work)
+    assert began[1] - began[0] == pytest.approx(1)
+
+
+async def test_after_a_lost_message_a_barrier_says_who_has_closed_or_opened_it(fake, zk):
+    fake.drop_request(OpCode.CREATE2, then=partial(fake.tree.put, "/b", b"theirs"))
+    assert await zk.barrier("/b").close() is False
+    fake.drop_reply(OpCode.DELETE)
+    assert await zk.barrier("/b").open() is True
+
+
+async def test_a_round_has_only_the_first_of_more_members_than_it_needs(fake, zk):
+    await zk.ensure_path("/b/members")
+    for name in ("b-0000000000", "a-0000000001"):
+        fake.tree.put(f"/b/members/{name}", b"", STRANGER)
+    assert await is_waited_for(zk.double_barrier("/b", 2))
+    assert fake.tree["/b/round"].data == b"b-0000000000\na-0000000001"
+
+
+async def test_a_claim_that_is_deleted_while_its_end_is_lost_has_not_finished(fake, zk):
+    queue = zk.queue("/q")
+    await queue.put(b"")
+    (name,) = fake.tree.names("/q/entries/0000000001")
+    with pytest.raises(client.LockLost, match="deleted"):
+        async with queue.claim() as claim:
+            fake.drop_request(OpCode.MULTI, then=partial(fake.tree.delete, f"/q/taken/{name}"))
+    assert (claim.is_finished, await queue.size()) == (False, 1)
+
+
+async def test_a_worker_finds_the_entry_behind_many_that_are_used_up(fake, zk, monkeypatch):
+    monkeypatch.setattr(random, "shuffle", list)
+    queue = zk.queue("/q", attempts=1)
+    for _ in range(10):
+        await queue.put(b"")
+    for name in fake.tree.names("/q/entries/0000000001"):
+        fake.tree.put(f"/q/entries/0000000001/{name}", b"claimed once")
+    await queue.put(b"fresh")
+    async with queue.claim(wait=False) as claim:
+        assert (claim.data, len(await queue.dead())) == (b"fresh", 10)
+
+
+async def test_a_term_keeps_its_value_when_the_write_is_refused(fake, zk):
+    async with zk.lead("/svc", b"old") as term:
+        fake.refuse_next(OpCode.SET_DATA, client.NoAuth.code)
+        with pytest.raises(client.NoAuth):
+            await term.update(b"new")
+        assert term.value == b"old"
+
+
+async def test_an_observer_that_is_cancelled_while_it_reads_sees_the_leader_later(fake, zk, other):
+    async with zk.observe("/svc") as leaders:
+        assert await anext(leaders) is None
+        async with other.lead("/svc", b"me"):
+            await until_quiet()
+            with trio.CancelScope() as reading:
+                fake.before(OpCode.GET_CHILDREN2, reading.cancel)
+                await anext(leaders)
+            assert reading.cancelled_caught
+            with trio.fail_after(1):
+                assert (await anext(leaders)).data == b"me"
+
+
+async def test_a_member_that_leaves_late_does_not_empty_the_next_round(fake, zk):
+    async with zk.double_barrier("/b", 1):
+        fake.before(OpCode.SET_DATA, partial(fake.tree.put, "/b/round", b"next-0000000001"))
+    assert fake.tree["/b/round"].data == b"next-0000000001"
+
+
+async def test_finished_entries_do_not_count_twice_against_their_bucket(fake, zk):
+    queue = zk.queue("/q", bucket_entries=3)
+    for buckets in (1, 1, 1, 2):
+        await queue.put(b"")
+        assert len(fake.tree.names("/q/entries")) == buckets
+        async with queue.claim():
+            pass
+
+
+async def test_after_a_lost_request_the_claim_of_another_worker_is_not_ours(fake, zk):
+    await zk.queue("/q").put(b"")
+    (name,) = fake.tree.names("/q/entries/0000000001")
+    fake.drop_request(OpCode.MULTI, partial(fake.tree.put, f"/q/taken/{name}", b"theirs", STRANGER))
+    assert await is_taken(zk.queue("/q").claim(wait=False))
+
+
+def test_a_guard_remembers_only_the_latest_sessions_of_go():
+    guard = strays.GoGuard(0)
+    for session in (*range(100), 70):
+        guard = guard.knowing(session)
+    assert guard.sessions == (68, 69, *range(71, 100), 70)
+
+
+# Values, members and instances.
+
+
+@pytest.mark.parametrize(
+    "add_one",
+    [lambda zk: zk.counter("/n").add(1), lambda zk: zk.typed("/n", int).update(lambda n: n + 1)],
+    ids=["counter", "typed"],
+)
+async def test_a_change_returns_the_value_of_the_attempt_that_was_applied(
+    fake, zk, monkeypatch, add_one
+):
+    """The first attempt arrives after the second has read another value."""
+    marker = uuid.uuid4()
+    monkeypatch.setattr(uuid, "uuid4", lambda: marker)
+    await zk.create("/n", b"1")
+    fake.drop_request(OpCode.MULTI, then=partial(fake.tree.put, "/n", b"10"))
+    fake.before(OpCode.MULTI, partial(fake.tree.put, f"/n/op-{marker.hex}", b"1"))
+    assert await add_one(zk) == 2
+
+
+async def test_an_update_during_the_write_of_another_is_written_too(fake, zk):
+    async with zk.member("/group", name="me") as me, trio.open_nursery() as nursery:
+        fake.before(OpCode.SET_DATA, partial(nursery.start_soon, me.update, b"second"))
+        await me.update(b"first")
+        await until_quiet()
+        assert fake.tree["/group/me"].data == b"second"
+
+
+async def test_each_spell_of_failed_checks_is_logged_once(caplog):
+    verdicts = [False, False, True, False, False]
+
+    async def check():
+        return verdicts.pop(0)
+
+    health = HealthCheck(check, 1)
+    assert [await health.passes("/me") for _ in range(5)] == [False, False, True, False, False]
+    assert caplog.messages == ["/me fails its check: it returned False"] * 2
+
+
+async def test_a_problem_goes_with_its_znode(fake, zk):
+    await zk.create("/web/bad", b"{", makepath=True)
+    async with zk.discover("/web") as web:
+        assert (web.instances, list(web.problems)) == ([], ["bad"])
+        fake.tree.delete("/web/bad")
+        await until_quiet()
+        assert (web.instances, web.problems) == ([], {})
+
+
+async def test_a_member_whose_znode_goes_as_its_check_fails_is_not_registered(fake, zk):
+    async def check():
+        if fake.tree.get("/group/me") is None:
+            return True
+        fake.tree.delete("/group/me")
+        return False
+
+    async with zk.member("/group", name="me", check=check, check_seconds=2) as me:
+        await me.registered()
+        await trio.sleep(3)
+        assert (me.is_registered, me.token) == (False, 0)
+
+
+async def test_an_ejection_lasts_64_times_the_first_at_most(zk):
+    await zk.create("/web/a", client.Instance("a:1").encode(), makepath=True)
+    async with zk.discover("/web", eject_after=1, eject_seconds=0.1) as web:
+        for _ in range(10):
+            web.failed(instance := web.pick())
+        await trio.sleep(6.3)
+        assert web.is_ejected(instance)
+        await trio.sleep(0.2)
+        assert not web.is_ejected(instance)
+
+
+async def test_a_block_that_fails_no_longer_counts_as_a_use(zk):
+    await zk.put_many({f"/web/{name}": client.Instance(name).encode() for name in "ab"})
+    async with zk.discover("/web", "least_used") as web:
+        with pytest.raises(ZeroDivisionError), web.using():
+            raise ZeroDivisionError
+        assert {web.pick().name for _ in range(4)} == {"a", "b"}
+
+
+# Caches.
+
+
+async def test_a_task_that_waits_for_a_state_hears_of_the_end_of_the_block(zk):
+    async def wait(cache):
+        with pytest.raises(client.ClientClosed):
+            await cache.wait_until(len)
+
+    async with trio.open_nursery() as outside, zk.cache("/c") as cache:
+        outside.start_soon(wait, cache)
+        await until_quiet()
+
+
+async def test_a_cache_is_stale_until_a_read_of_the_change_is_answered(fake, zk):
+    await zk.create("/c", b"old")
+    async with zk.cache("/c") as cache:
+        kept, stale_since = cache.snapshot(), []
+        fake.refuse_next(OpCode.GET_DATA, client.ThrottledOp.code)
+        fake.before(OpCode.GET_DATA, lambda: stale_since.append(cache.stale_since))
+        changed_at = trio.current_time()
+        fake.tree.put("/c", b"new")
+        await trio.sleep(1)
+        assert (stale_since, cache.stale_since) == ([changed_at], None)
+        assert (kept["/"].data, cache["/"].data) == (b"old", b"new")
+
+
+async def test_a_sync_after_a_reconnect_does_not_trust_the_zxid_of_the_old_state(fake, zk):
+    await zk.create("/c/a/b/c", b"old", makepath=True)
+    async with zk.cache("/c") as cache:
+        cache._feed.mirror.zxid = 1 << 60  # as from the ensemble before a migration
+        fake.cut()
+        fake.tree.put("/c/a/b/c", b"new")
+        await cache.sync()
+        assert cache["/a/b/c"].data == b"new"
+
+
+async def test_a_cache_that_is_cut_off_again_while_it_reads_is_as_old_as_before(fake, zk):
+    await zk.create("/c")
+    async with zk.cache("/c") as cache:
+        fake.drop_request(OpCode.GET_CHILDREN2, then=partial(leave, fake, 3))
+        leave(fake, 2)
+        await until_quiet()
+        since = cache.stale_since
+        await trio.sleep(4.5)
+        assert since is not None
+        assert cache.stale_since == since
+
+
+async def test_after_a_reconnect_a_cache_begins_with_few_reads_again(fake, zk):
+    await zk.put_many({f"/c/{number}": b"" for number in range(100)})
+    async with zk.cache("/c") as cache:
+        assert cache._feed._reads_max > READS_MIN
+        leave(fake, 2)
+        await until_quiet()
+        assert cache._feed._reads_max == READS_MIN
+
+
+async def test_a_cache_that_starts_over_while_it_reads_shows_whole_states(fake, zk, monkeypatch):
+    monkeypatch.setattr(mirror, "NEEDS_MAX", -100)  # every change is one too many
+    await zk.put_many({f"/c/{number}": b"" for number in range(10)})
+    async with zk.cache("/c") as cache, trio.open_nursery() as nursery:
+
+        async def watch():
+            async for tree in cache.states():
+                assert len(tree) == 11
+
+        nursery.start_soon(watch)
+        fake.before(OpCode.GET_DATA, partial(fake.tree.put, "/c/1", b"new"))
+        fake.tree.put("/c/0", b"new")
+        await until_quiet()
+        assert (cache["/0"].data, cache["/1"].data, cache.stale_since) == (b"new", b"new", None)
+        nursery.cancel_scope.cancel()
+
+
+# Transactions.
+
+
+async def test_a_claims_guard_has_one_result_like_any_other(zk):
+    await zk.queue("/q").put(b"")
+    async with zk.queue("/q").claim() as claim, zk.transaction() as both:
+        both.add(claim.guard())
+        both.create("/done")
+    assert both.results == [None, "/done"]
