@@ -287,7 +287,7 @@ def test_a_few_keys_are_right_in_every_order_of_changes_reads_and_checkpoints(tr
         name, action = rng.choice((b"a", b"b", b"c")), rng.random()
         path, value = b"/few/" + name, b"%d" % step
         if action < 0.25:
-            (tree.put if name in held else tree.add)(path, value)
+            (tree.put if name in held or step % 2 else tree.add)(path, value)
             tree.put_row(Table.ORIGINS, name, value)
             held[name] = value
         elif action < 0.55 and held.pop(name, None):
