@@ -246,7 +246,9 @@ class BackPressure:
                 heard.append(connection.session_id)
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):
-                self._refusals.cut_off(connection, "it takes nothing of what is sent to it")
+                self._refusals.cut_off(
+                    connection, "it has not read its replies for its whole session timeout"
+                )
             elif stuck_ms and connection.paused and not connection.stops and has_room:
                 connection.read_on()  # rule 4
         return heard

@@ -238,7 +238,7 @@ class Changes:
         if now is not None and (reason := self._why_no_election(now)):
             raise _RefusedError(NewConfigNoQuorum, reason)
         if not is_trial:
-            self._tell(f"replica {heir} is to lead: a client asked for it")
+            self._tell(f"replica {heir} will take over as leader: a client asked for it")
             self._node.resign(heir)
 
     def _told(self, configuration: Configuration) -> EnsembleTold:

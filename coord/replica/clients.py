@@ -78,7 +78,7 @@ NO_TOKEN: Final = jute.encode(SaslReply(None))
 READ_CONFIGURATION: Final = bytes(BODY_AT) + jute.encode(
     GetDataRequest(CONFIG_PATH.decode(), watch=False)
 )
-UNAUTHENTICATED: Final = "it has not shown who it is, as require_auth demands"
+UNAUTHENTICATED: Final = "it has not authenticated, which require_auth demands"
 CHECKS_PER_MS: Final = 20
 """Connections checked for timeouts per ms: with very many of them, not every tick checks."""
 
@@ -603,4 +603,4 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 
 def _close_without_watches(connection: Connection) -> None:
     """Clients ignore the error of a setWatches, and would wait for events that never come."""
-    connection.finish("it sets more watches again than one connection may have")
+    connection.finish("it restores more watches than one connection may have")

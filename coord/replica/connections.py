@@ -8,8 +8,7 @@ Only a connection's own methods change its fields.
 """
 
 from collections import deque
-from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from librt.strings import read_i32_be
 
@@ -165,7 +164,7 @@ class Connection(Outbox):
 
     # ------------------------------------------------------------------------------- its requests
 
-    def receive(self, data: bytes, now_ms: int) -> Sequence[ServerEvent]:
+    def receive(self, data: bytes, now_ms: int) -> list[ServerEvent]:
         """Return the requests that these bytes complete; raises FrameError."""
         if self.ending:
             return []
@@ -173,7 +172,7 @@ class Connection(Outbox):
             self.abort()  # rule 5 of `clients`
             return []
         self.heard_ms = now_ms
-        events = self.protocol.receive(data)
+        events = cast("list[ServerEvent]", self.protocol.receive(data))  # compiles to faster code
         if events and type(last := events[-1]) is bytes:
             self.received_count += len(events)
             self.last_operation = read_i32_be(last, 4)

@@ -192,6 +192,6 @@ class DiskReserve:
 ENSEMBLE: Final = "the disks"
 SHORT_ENSEMBLE: Final = (
     "the disks of too many replicas are nearly full: no replication quorum has room;"
-    " writes of clients are refused but for deletes"
+    " clients' writes are refused, except deletes"
 )
 ROOMY_ENSEMBLE: Final = "a replication quorum has room again"

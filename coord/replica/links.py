@@ -63,7 +63,7 @@ first process may hang for good."""
 REFUSAL_MS: Final = 30_000
 """A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
 
-ONE_ID: Final = "two run with one id. Stop the wrong one, or mend its id"
+ONE_ID: Final = "two run with one id. Stop the wrong one, or correct its id"
 
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
 """With more unsent, a peer gets no Offer. That is more than is ever undecided, so the other voters
@@ -345,7 +345,7 @@ class Links:
         if link is None:
             return
         if link.transport.unsent_bytes > OUTBOX_BYTES_MAX:
-            self._warn(f"replica {peer} takes nothing; its link is cut")
+            self._warn(f"replica {peer} does not read what it is sent; its link is closed")
             link.transport.close()
             return
         link.unanswered_bytes += len(frame)
@@ -395,7 +395,7 @@ class Links:
         if known.is_beyond(hello.progress):
             lack = _lack(hello.progress, known)
             if self.rollback_guard.doubt(hello.sender, hello.disk_id, hello.progress):
-                reason = f"{who} has said more than its Hello, perhaps since: {lack}"
+                reason = f"{who} has reported more progress than its Hello shows: {lack}"
                 return LinkRefusal(reason, RefusalGround.OTHER)
             reason = f"{who} comes with an older copy of its data folder: {lack}"
             return LinkRefusal(reason, RefusalGround.OUTDATED)
@@ -413,7 +413,7 @@ class Links:
     def _mistake(self, link: Link, hello: Hello) -> str:
         """Return what is wrong with a Hello's version, ids or certificate; "" if nothing is."""
         if hello.version != VERSION:
-            return f"speaks version {hello.version} of the peer language, not {VERSION}"
+            return f"speaks version {hello.version} of the peer protocol, not {VERSION}"
         if max(1, hello.level) < self.level:
             return "runs an older release than this ensemble permits: install the present one there"
         if hello.receiver != self._own_id:
@@ -422,7 +422,9 @@ class Links:
             return f"answers where replica {link.peer} was expected"
         is_same = hello.sender == self._own_id
         if is_same or not (hello.sender in self._node.others or self._may_have_joined(hello)):
-            return f"has this one's id: {ONE_ID}" if is_same else "is no member of this ensemble"
+            return (
+                f"has this replica's id: {ONE_ID}" if is_same else "is no member of this ensemble"
+            )
         if not link.transport.vouches_for(hello.sender):
             return f"shows a certificate that does not name the host of replica {hello.sender}"
         if rival := self._rival(link, hello):

@@ -18,8 +18,8 @@ IN_FLIGHT_BYTES: Final = 384
 GROWTH: Final = 16
 """One byte from a client makes its connection grow by at most about this many, watches aside."""
 TAKES_MOST: Final = (
-    "watches, requests and unread replies of all clients take more memory than they may,"
-    " and it takes most"
+    "the watches, requests and unread replies of all clients exceed the memory budget,"
+    " and this client holds the most"
 )
 
 SHORT_BYTES_MAX: Final = 32 << 10

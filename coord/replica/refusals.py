@@ -56,6 +56,6 @@ class RefusalLog:
             return
         seen_ms[key] = now_ms
         if not is_known:
-            more = f" (besides, {self._left_out} of others)" if self._left_out else ""
+            more = f" ({self._left_out} other refusals were not logged)" if self._left_out else ""
             self._left_out = 0
             self._warn(f"{line}{more}")

@@ -347,7 +347,7 @@ class Replica:
         elif isinstance(message, LinkRefusal):
             self.links.refused(link, message)
         else:
-            raise PeerMessageError(f"a {type(message).__name__} has no place here")
+            raise PeerMessageError(f"a {type(message).__name__} is not expected on an open link")
 
     def stored(self, number: int) -> None:
         """Note that the persists up to this number are durable."""

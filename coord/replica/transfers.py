@@ -342,7 +342,7 @@ class Transfers:
         elif sending.is_held:
             # The peer gets another snapshot only after its next answer shows that it runs.
             sending.let_go()
-            self._complain(f"replica {peer} stands still while it is sent the tree")
+            self._complain(f"replica {peer} has stalled while it receives a snapshot")
 
     def _judge_sender(self, receiving: _Receiving) -> None:
         now_ms, limit_ms = self._now_ms, STANDSTILL_MS_MAX

@@ -314,9 +314,8 @@ def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_lo
     assert len(lines) == LINES_MAX
     now_ms = SAID_AGAIN_MS + 1
     refusals.say(ADDRESS, "it speaks HTTP")
-    assert lines[LINES_MAX:] == [
-        f"refused the client at {ADDRESS}: it speaks HTTP (besides, {10_000 - LINES_MAX} of others)"
-    ]
+    more = f"({10_000 - LINES_MAX} other refusals were not logged)"
+    assert lines[LINES_MAX:] == [f"refused the client at {ADDRESS}: it speaks HTTP {more}"]
     lines.clear()
     refusals = RefusalLog(lines.append, lambda: now_ms)
     for _ in range(4):
@@ -332,12 +331,12 @@ def test_lines_that_were_left_out_are_counted_once():
     lines: list[str] = []
     now_ms = 0
     refusals = RefusalLog(lines.append, lambda: now_ms)
-    for number in range(LINES_MAX + 1):
+    for number in range(LINES_MAX + 2):
         refusals.note(str(number))
     now_ms = SAID_AGAIN_MS + 1
     for line in ("first", "second"):
         refusals.note(line)
-    assert lines[LINES_MAX:] == ["first (besides, 1 of others)", "second"]
+    assert lines[LINES_MAX:] == ["first (2 other refusals were not logged)", "second"]
 
 
 # ------------------------------------------------------------------------ sessions and their moves

@@ -294,11 +294,11 @@ def test_a_container_outlives_its_last_child_by_up_to_a_minute():
 
 @pytest.mark.parametrize("clock_ms", [0, 900_000])
 def test_the_clock_of_a_restarted_home_is_not_compared_with_its_old_one(clock_ms):
-    """Neither is a later time silence, nor is it a pause that lengthens the timeout."""
+    """The timeout begins anew, by the new clock, when the session is next checked."""
     expiry = expiry_with_home()
     expiry.restarted(HOME)
     overdue_ms = []
     for now_ms in range(100, 3 * TIMEOUT_MS, 100):
-        expiry.reported(HOME, clock_ms + now_ms, [7] if now_ms == 100 else [], now_ms)
+        expiry.reported(HOME, clock_ms + now_ms, [], now_ms)
         overdue_ms += [now_ms for _ in expiry.overdue(now_ms)]
-    assert overdue_ms[0] == 100 + TIMEOUT_MS
+    assert overdue_ms[0] == 2 * TIMEOUT_MS

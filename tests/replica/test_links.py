@@ -158,7 +158,7 @@ def test_a_replica_of_an_older_version_is_told_so():
     """Its Hello is shorter, and so are its refusals."""
     met = Meeting()
     assert met.accept(decode(encode(hello(2, 1, version=3))[: -len(jute.encode(HERE))])) is None
-    assert "speaks version 3 of the peer language" in met.lines[0]
+    assert "speaks version 3 of the peer protocol" in met.lines[0]
     refusal = LinkRefusal("speaks version 4", RefusalGround.OTHER)
     assert met.dial(2, decode(encode(refusal)[:-3])) is None
     assert met.lines[1:] == ["refused by replica 2: speaks version 4"]

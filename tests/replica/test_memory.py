@@ -28,7 +28,7 @@ def test_over_the_budget_who_takes_most_is_closed_and_not_who_asks(served, clien
     watch(client, 200)
     assert (other.is_cut, client.is_cut) == (True, False)
     assert {error for _xid, error, _body in client.replies()} == {-101}
-    assert "and it takes most" in served.warnings[0]
+    assert "and this client holds the most" in served.warnings[0]
     served.attached().create("/mine")
     served.commit()
     assert client.xids() == [-1]
