@@ -46,8 +46,7 @@ class WindowKeeper:
         self._waiting: list[int] = []
         """The read barriers that wait for the window to close."""
         self._closed_at = 0
-        """The end of the log when the last window closed. Clients may know all entries up to
-        there."""
+        """The end of the log when the last window closed; clients may know of those entries."""
 
     @property
     def is_open(self) -> bool:
@@ -190,7 +189,6 @@ class WindowKeeper:
     def _close(self, opened: OpenWindow, *, is_dead: bool) -> None:
         self._closing = CloseWindow(opened.epoch, opened.window, self._journal.log.end)
         self._closing_ms = self._node.now_ms
-        self._words = {}
         word = self._voting.close(self._closing)
         if word is not None:
             self._words[self._node.disk] = Word(word.entries, word.are_all)
@@ -233,6 +231,7 @@ class WindowKeeper:
         self._role.announce_stored(until=self._closed_at)
         self._node.counts.settled += self._closed_at - before
         self._opened = self._closing = None
+        self._words = {}
         pause_ms = self._pause_ms
         if self._is_log_wanted:  # give the driver time to ask for the log again
             pause_ms = max(pause_ms, self._node.settings.election_ms)

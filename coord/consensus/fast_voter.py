@@ -39,8 +39,7 @@ class Voting:
         self._open_ms = node.now_ms
         """When the last OpenWindow arrived."""
         self._end = 0
-        """The end of the log as joining and votes left it. Any other end came from the leader
-        (W4)."""
+        """The end of the log after joining or deciding; any other came from the leader (W4)."""
         self._sent_index = 0
         self._unstored: deque[tuple[int, Vote]] = deque()
         """Own votes that are not durable yet, each with the number of its Persist."""
@@ -48,8 +47,7 @@ class Voting:
         self.heard: dict[Disk, dict[int, LogPrefix]] = {}
         """Each disk's votes in the newest window, keyed by the chain that they follow."""
         self._decided_by: dict[Disk, int] = {}
-        """The last decided index that each disk voted for. The leader need not send it that
-        entry."""
+        """The last decided index that each disk voted for: the leader need not send that entry."""
         self._missed: list[Offer] = []
         """The offers for a window that this replica has not joined yet."""
 
@@ -64,7 +62,7 @@ class Voting:
             self._epoch = self._journal.promised
             self.window = self._heard_window = 0
             self.heard = {}
-            self._missed = []
+            self._decided_by, self._missed = {}, []
             self._unstored.clear()
 
     def join(self, message: OpenWindow) -> None:

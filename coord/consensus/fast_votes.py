@@ -110,7 +110,7 @@ class VoteLog:
     def adopt(self) -> None:
         """Forget the votes and the windows of the epoch that is over."""
         self.drop()
-        self.window = self.closed = 0
+        self.window, self.closed, self._void = 0, 0, []
 
     def needs_write(self, written: VoteState) -> bool:
         """Tell whether there are new votes, a newly closed window, or votes that joined the log."""

@@ -49,6 +49,8 @@ class LogRepair:
         """Ask all members every two heartbeat intervals (M3)."""
         node = self._node
         owed = node.journal.owed
+        if owed is None:
+            self._history = None  # a leader may have sent the entries first
         if owed is None or node.now_ms < self._ask_ms:
             return
         self._ask_ms = node.now_ms + 2 * node.settings.heartbeat_ms

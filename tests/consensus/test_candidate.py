@@ -8,7 +8,7 @@ from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.consensus.epochs import make_epoch
 from coord.consensus.journal import Journal
-from coord.consensus.log import HardState, LogPosition
+from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry
 from coord.consensus.messages import Fetch, History, LogPrefix, Prepare, Promise, TimeoutNow
 from coord.consensus.role import Follow, Lead, NodeState
 from coord.consensus.settings import NodeSettings, Recovered
@@ -115,3 +115,29 @@ def test_what_is_mended_meanwhile_is_fetched():
     assert (3, Prepare(7, OWN, 101)) in core.outbox.sends
     assert candidate.receive(3, promise(3, HELD, 12)) is None
     assert [peer for peer, m in core.outbox.sends if isinstance(m, Fetch)] == [3]
+
+
+def test_a_better_history_is_fetched_from_the_candidates_own_log_on():
+    candidate, core = standing()
+    for each in (2, HELD, 11), (3, HELD, 9), (4, NEWER, 11):
+        candidate.receive(each[0], promise(*each))
+    entry = make_entry(core.journal.log.last, HELD, EntryKind.EMPTY, b"")
+    own = core.journal.log.end
+    assert candidate.receive(2, History(OWN, own, 11, (entry,))) is None
+    assert core.outbox.sends == [(2, Fetch(OWN, (own,))), (4, Fetch(OWN, (own,)))]
+
+
+def test_it_gives_up_when_the_voter_with_the_best_history_is_gone():
+    candidate, _ = standing()
+    candidate.receive(2, promise(2, HELD, 11))
+    candidate.receive(3, promise(3, HELD, 9))
+    assert candidate.disconnected(3) is None
+    assert isinstance(candidate.disconnected(2), Follow)
+
+
+def test_a_single_voter_founds_nothing_once_it_has_met_an_ensemble():
+    settings = NodeSettings(id=1, disk_id=101, members=MEMBERS[:1], quorums="majority")
+    core = NodeState(settings, Journal(Recovered(), SimulatedDisk(101), 1000), min, 0)
+    assert core.may_stand
+    core.has_met_ensemble = True
+    assert not core.may_stand

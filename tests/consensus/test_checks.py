@@ -6,7 +6,13 @@ import attrs
 import pytest
 
 from coord.consensus import checks
-from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.configuration import (
+    Configuration,
+    EnsembleMember,
+    MemberRole,
+    ensemble_number,
+    has_replaced,
+)
 from coord.consensus.configuration_log import leaving
 from coord.consensus.membership import Membership
 from coord.consensus.settings import NodeSettings
@@ -120,3 +126,21 @@ def test_a_disk_in_whose_place_another_one_is_stands_no_more():
         now = attrs.evolve(before, members=members).after(before, 5)
         settings = NodeSettings(id=1, disk_id=101, members=MEMBERS, quorums="majority")
         assert Membership((now,), settings, leaving(now, is_committed=True)).may_stand == may_stand
+
+
+@pytest.mark.parametrize("missing", [1, 2, 3])
+def test_the_first_entry_needs_every_voter(missing):
+    members = tuple(EnsembleMember(n, n, MemberRole.VOTER, "", "") for n in (1, 2, 3))
+    founders = Membership((), NodeSettings(id=1, disk_id=1, members=members, quorums="majority"))
+    stored = {(n, n): 1 for n in (1, 2, 3)}
+    assert checks.founding_suffices(founders, stored)
+    del stored[missing, missing]
+    assert not checks.founding_suffices(founders, stored)
+
+
+def test_only_an_ensemble_with_the_state_of_another_replaces_it_whatever_the_clock_says():
+    old = ensemble_number(5000, chance=9)
+    restored = ensemble_number(4000, chance=1, before=old)
+    assert has_replaced(restored, old)
+    assert not has_replaced(old, restored)
+    assert not has_replaced(ensemble_number(6000, chance=1), old)

@@ -54,3 +54,10 @@ def test_what_is_taken_leaves_the_rest_in_place():
     history.offer(mark_before(11), HISTORY[10:])
     assert history.take_until(20) == HISTORY[4:]
     assert history.size == 0
+
+
+def test_entries_that_were_taken_no_longer_count_in_the_size():
+    history = PartialHistory(mark_before(1))
+    history.offer(mark_before(1), HISTORY[:10])
+    history.take_until(10)
+    assert history.size == 0

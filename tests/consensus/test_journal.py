@@ -273,3 +273,75 @@ def test_a_log_is_whole_without_votes_that_its_disk_has_lost(bench):
         assert bench.journal.collect() is None
     bench.journal.append(votes)
     assert bench.journal.votes.are_all
+
+
+def with_new_disk(bench: Bench) -> None:
+    """Entry 2 is an uncommitted configuration that gives replica 3 disk 33."""
+    bench.lead(1 << 16, 1)
+    bench.journal.commit(1)
+    members = (*MEMBERS[:2], attrs.evolve(MEMBERS[2], disk_id=33))
+    bench.journal.append_configuration(attrs.evolve(CONFIGURATION, members=members))
+
+
+def test_a_truncated_configuration_is_no_longer_in_force(bench):
+    with_new_disk(bench)
+    assert len(bench.journal.configurations.in_force) == 2
+    bench.journal.promise(2 << 16)
+    bench.journal.adopt(2 << 16, (), 1)
+    assert bench.journal.configurations.in_force == (CONFIGURATION,)
+
+
+def test_only_a_configuration_that_a_candidate_lacks_speaks_against_its_disk(bench):
+    with_new_disk(bench)
+    known = bench.journal.configurations
+    assert known.committed_index == 0
+    assert known.has_replaced_disk(3, 3, after=0)
+    assert not known.has_replaced_disk(3, 33, after=0)
+    bench.journal.commit(2)
+    assert known.committed_index == 2
+    assert not known.has_replaced_disk(3, 44, after=2)
+
+
+def test_truncated_entries_leave_the_tails_memory_to_new_ones(bench):
+    for number in range(1, 20):
+        bench.journal.promise(number << 16)
+        bench.journal.adopt(number << 16, (), min(1, number - 1))
+        bench.journal.append(chained(bench.journal.log.last, number << 16, 2))
+        bench.store()
+        assert len(bench.journal.log.in_memory(9)) == bench.journal.log.last.index
+
+
+def test_entries_that_a_pending_write_truncates_are_not_durable(bench):
+    bench.lead(1 << 16, 4)
+    bench.collect()
+    bench.journal.promise(2 << 16)
+    bench.journal.adopt(2 << 16, (), 2)
+    bench.collect()
+    bench.store(1)
+    assert bench.journal.log.durable_index == 2
+
+
+def test_a_snapshot_voids_a_truncation_and_waits_for_its_own_write(bench):
+    first, *_ = bench.lead(1 << 16, 4)
+    bench.collect()
+    bench.journal.promise(2 << 16)
+    bench.journal.adopt(2 << 16, (), 1)
+    last = chained(position_after(first), 2 << 16, 5)[-1]
+    bench.journal.install(InstalledSnapshot(6, last.epoch, last.chain, "tree", CONFIGURATION))
+    bench.collect()
+    assert bench.disk.under_way[-1].truncate_after is None
+    bench.store(1)
+    assert bench.journal.log.is_installing
+
+
+def test_a_damaged_log_remembers_what_it_had_until_it_adopts_another_history(bench):
+    with_new_disk(bench)
+    bench.journal.commit(2)
+    bench.store()
+    before = bench.disk.hard
+    del bench.disk.entries[1:]
+    journal = bench.recovered()
+    journal.promise(2 << 16)
+    assert journal.collect().hard == attrs.evolve(before, promised=2 << 16)
+    journal.adopt(2 << 16, (), 1)
+    assert journal.owed is None

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.quorums import Counting, QuorumError, QuorumSystem, parse
+from coord.quorums import Counting, QuorumError, QuorumSystem, greatest_id, parse
 from coord.quorums.expression import mask_of
 from coord.quorums.grammar import TEXT_MAX
 from coord.quorums.intersection import minimal_quorums
@@ -250,3 +250,32 @@ ANY = st.characters(exclude_categories=["Cs"])
 @given(st.text(ANY, max_size=60) | st.text("0123456789LRF=+*(),[] choesimplwgtdrajy", max_size=60))
 def test_any_text_is_read_or_refused_and_nothing_else(text):
     assert refusal(3, text) or over(3, text).text
+
+
+@pytest.mark.parametrize(
+    ("text", "greatest"),
+    [("simple L=4 R=2", 0), ("replication=choose(3, 1=2, 2=2)", 2), ("weighted 1=9 2=1 R=9", 2)],
+)
+def test_sizes_and_weights_are_no_replica_ids(text, greatest):
+    assert greatest_id(text) == greatest
+
+
+def test_the_greatest_id_may_stand_in_an_expression():
+    assert parse("replication=255", (1, 255)).is_replication_quorum({255})
+
+
+def test_a_weighted_system_keeps_its_fast_quorums_in_its_text():
+    text = "weighted 1=2 2=1 3=1 L=3 R=2 F=4"
+    assert parse(text, (1, 2, 3)).text == text
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("replication=choose(2, 1+2, 3, 4) election=choose(2, 1+2, 3, 4)", "miss each other"),
+        ("replication=1 fast=1*5", "replica 5 is not among the voters"),
+    ],
+)
+def test_every_part_of_every_side_is_checked(text, cause):
+    with pytest.raises(QuorumError, match=cause):
+        parse(text, (1, 2, 3, 4))

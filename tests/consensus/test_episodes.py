@@ -1,0 +1,237 @@
+"""An episode leaves the nodes as it found them, apart from indexes, epochs, clocks and counters."""
+
+from collections.abc import Callable, Mapping
+from types import SimpleNamespace
+
+from coord.consensus.node import Node
+from tests.consensus.test_repair import damage
+from tests.consensus.test_windows import Clockwork
+from tests.episodes import twice
+from tests.simulation.ensemble import SimulatedEnsemble
+
+
+def because(reason: str, names: str) -> dict[str, str]:
+    return dict.fromkeys(names.split(), reason)
+
+
+MAY_GROW = {
+    **because("the world around the node", "reader draw"),
+    **because("the log, up to its limit", "_tail"),
+    **because("one index for each disk", "_leaders_stored _others_stored"),
+}
+MAY_DIFFER = {
+    **because("a clock", "now_ms deadline_ms _heard_ms _beat_ms _disk_ms _idle_ms contact_ms"),
+    **because("a clock", "_contact_ms _resign_ms _catch_up_ms _grace_ms _asked_ms"),
+    **because("drawn for each pre-vote", "_patience_ms _retry_ms"),
+    **because("a counter", "number stored_number counts _round _answered answered_round"),
+    **because("a counter", "_started_round _marked_round"),
+    **because("an index", "_applied_index commit_index durable_index _written_index last reach"),
+    **because("an index", "_announced _leader_commit _stored _marked_index _tail_first"),
+    **because("an index", "Progress.next Progress.stored gathered told_commit told_stored"),
+    **because("the log, up to its limit", "_tail_bytes"),
+    **because("once learned, true for good", "has_met_ensemble seen_epoch handed_over"),
+}
+NEW_EPOCH = because(
+    "belongs to the epoch", "promised current_epoch epoch _epoch _initial _is_founding"
+)
+WINDOWS = {
+    **because("a clock", "_open_ms _closing_ms _sent_ms _stuck_ms _pause_ms"),
+    **because("a counter", "window closed _heard_window _number"),
+    **because("an index", "_end _sent_index _stuck_index _opened_at _closed_at _announced_until"),
+    **because("an index", "after"),
+}
+
+
+def leaves_nothing(
+    nodes: Callable[[], list[Node]],
+    episode: Callable[[], None],
+    may_differ: Mapping[str, str] = {},
+    may_grow: Mapping[str, str] = {},
+) -> None:
+    def run(subject: SimpleNamespace) -> None:
+        episode()
+        subject.nodes = nodes()
+
+    subject = SimpleNamespace(nodes=nodes())
+    twice(subject, run, may_differ={**MAY_DIFFER, **may_differ}, may_grow={**MAY_GROW, **may_grow})
+
+
+class EpisodeStage(SimulatedEnsemble):
+    """Three voters, and a leader to which every episode returns."""
+
+    def __init__(self, **plan):
+        super().__init__(3, **plan)
+        self.first = self.await_leader()
+        self.second, self.third = self.followers
+        self.rest()
+
+    def nodes(self) -> list[Node]:
+        return [self.node(number) for number in (self.first, self.second, self.third)]
+
+    def rest(self) -> None:
+        self.commit()
+        self.until(self.is_level)
+        self.run(400)
+
+    def hand_over(self, heir: int) -> None:
+        self.node(self.await_leader()).resign(heir)
+        self.until(lambda: self.leader == heir)
+        self.rest()
+
+
+def test_writes_and_reads():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.commit(size=3000)
+        stage.node(stage.first).barrier(-1)
+        stage.rest()
+
+    leaves_nothing(stage.nodes, episode)
+
+
+def test_a_link_that_breaks_and_returns():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.network.isolate({stage.third})
+        stage.commit()
+        stage.run(600)
+        stage.network.mend()
+        stage.rest()
+
+    leaves_nothing(stage.nodes, episode)
+
+
+def test_a_hand_over_and_back():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.hand_over(stage.second)
+        stage.hand_over(stage.first)
+
+    leaves_nothing(stage.nodes, episode, NEW_EPOCH)
+
+
+def test_a_hand_over_that_fails():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.node(stage.second).abstain(abstains=True)
+        stage.node(stage.first).resign(stage.second)
+        stage.run(600)
+        stage.node(stage.second).abstain(abstains=False)
+        stage.rest()
+
+    leaves_nothing(
+        stage.nodes,
+        episode,
+        because("the next hand-over tries another voter", "_heir _last_asked _asked_in_vain"),
+    )
+
+
+def test_an_election_that_truncates_the_old_leaders_entries_and_change():
+    stage = EpisodeStage()
+
+    def episode():
+        wanted = stage.configuration(stage.replicas, "simple L=3 R=2")
+        stage.network.isolate({stage.first})
+        stage.propose(stage.first)
+        stage.node(stage.first).change(wanted)
+        stage.await_leader(other_than=stage.first)
+        stage.commit()
+        stage.network.mend()
+        stage.rest()
+        stage.hand_over(stage.second if stage.leader == stage.third else stage.third)
+        stage.hand_over(stage.first)
+
+    leaves_nothing(stage.nodes, episode, NEW_EPOCH)
+
+
+def test_a_voter_that_becomes_a_learner_and_a_voter_again():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.change((stage.first, stage.second), learners=[stage.third])
+        stage.change(stage.replicas)
+        stage.rest()
+
+    leaves_nothing(
+        stage.nodes,
+        episode,
+        because("an index", "newest_index configuration_index follows"),
+        because("a stale candidate is judged by them", "_known"),
+    )
+
+
+def test_a_snapshot():
+    stage = EpisodeStage(flush_every=2)
+
+    def episode():
+        before = stage.node(stage.third).last_index
+        stage.network.isolate({stage.third})
+        while stage.node(stage.first).base_index <= before + 1:
+            stage.commit(size=1000)
+            stage.run(100)
+        stage.network.mend()
+        stage.rest()
+
+    leaves_nothing(stage.nodes, episode)
+
+
+def test_a_repair():
+    stage = EpisodeStage()
+
+    def episode():
+        stage.commit()
+        stage.rest()
+        damage(stage, stage.third, lost=1)
+        stage.start(stage.third)
+        assert stage.node(stage.third).owes
+        stage.rest()
+
+    leaves_nothing(
+        stage.nodes,
+        episode,
+        because(
+            "set at the start",
+            "_started_ms _configuration_at_start _commit_at_start _ask_ms _start",
+        ),
+    )
+
+
+def test_a_window_that_decides_collides_and_is_closed_for_a_read():
+    ensemble = Clockwork(3, "simple L=2 R=2 F=3")
+    leader = ensemble.leader
+
+    def episode():
+        leader.offer(b"alone")
+        ensemble.pass_time(300)
+        for writer in ensemble.followers:
+            writer.offer(b"by %d" % writer.id)
+        ensemble.pass_time(600)
+        leader.read(leader.applied)
+        ensemble.pass_time(600)
+
+    leaves_nothing(
+        lambda: [each.node for each in ensemble.replicas],
+        episode,
+        WINDOWS | because("one index for each disk", "voted _decided_by"),
+    )
+
+
+def test_windows_of_another_leader():
+    ensemble = Clockwork(3, "simple L=2 R=2 F=3")
+    leader, other = ensemble.leader, ensemble.followers[0]
+
+    def episode():
+        for heir in other, leader:
+            heir.offer(b"decided")
+            ensemble.pass_time(200)
+            for writer in ensemble.followers:
+                writer.offer(b"by %d" % writer.id)
+            ensemble.leader.node.resign(heir.id)
+            ensemble.pass_time(1200)
+            assert ensemble.leader is heir
+
+    leaves_nothing(lambda: [each.node for each in ensemble.replicas], episode, WINDOWS | NEW_EPOCH)

@@ -1,0 +1,117 @@
+"""A follower and its node, one input at a time."""
+
+import pytest
+
+from coord.consensus import messages as m
+from coord.consensus.effects import InstalledSnapshot
+from coord.consensus.epochs import epoch_above, make_epoch
+from coord.consensus.log import DiskProgress
+from coord.consensus.role import RoleName
+from coord.consensus.settings import Limits
+from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
+
+LATER = make_epoch(5, 3)
+
+
+def snapshot_at(one: ScriptedNode, entry) -> InstalledSnapshot:
+    return InstalledSnapshot(entry.index, entry.epoch, entry.chain, "tree", one.configuration)
+
+
+def test_only_replies_to_the_newest_pre_vote_count():
+    one = ScriptedNode()
+    old, new = one.pre_vote(), one.pre_vote()
+    one.hear(2, m.PreVoteReply(old.nonce, 2, granted=True, promised=FIRST))
+    assert one.node.role is RoleName.FOLLOWER
+    one.hear(2, m.PreVoteReply(new.nonce, 2, granted=True, promised=FIRST))
+    assert one.node.role is RoleName.CANDIDATE
+
+
+@pytest.mark.parametrize("is_quorate", [True, False])
+def test_only_a_leader_that_can_commit_ends_a_pre_vote(is_quorate):
+    one = ScriptedNode()
+    nonce = one.pre_vote().nonce
+    one.heartbeat(is_quorate=is_quorate)
+    one.hear(3, m.PreVoteReply(nonce, 3, granted=True, promised=FIRST))
+    assert one.node.role is (RoleName.FOLLOWER if is_quorate else RoleName.CANDIDATE)
+
+
+def test_after_its_own_pause_a_follower_gives_the_leader_two_heartbeats():
+    one = ScriptedNode()
+    one.heartbeat()
+    one.now_ms += 10_000
+    one.wait(200)
+    assert not one.take(m.PreVote)
+    one.wait(10)
+    assert one.take(m.PreVote)
+
+
+@pytest.mark.parametrize("is_empty", [True, False])
+def test_a_replica_with_entries_refuses_the_pre_vote_of_an_empty_one(is_empty):
+    one = ScriptedNode()
+    one.hear(3, m.PreVote(0, 3, 1, is_empty, 0))
+    assert [reply.granted for _, reply in one.take(m.PreVoteReply)] == [not is_empty]
+
+
+def test_a_refused_candidate_stands_next_above_the_epoch_that_refused_it():
+    one = ScriptedNode()
+    one.stand()
+    one.hear(3, m.Refusal(one.node.epoch, LATER))
+    one.stand()
+    assert one.node.epoch == make_epoch(6, 1)
+
+
+@pytest.mark.parametrize("replica", [1, 2, 3])
+def test_a_new_epoch_has_the_next_number(replica):
+    assert epoch_above(make_epoch(4, 2), replica) == make_epoch(5, replica)
+
+
+def test_a_disk_with_a_later_current_epoch_is_further_even_with_a_shorter_log():
+    adopted, before = DiskProgress(LATER, LATER, 3), DiskProgress(LATER, FIRST, 9)
+    assert adopted.is_beyond(before)
+    assert not before.is_beyond(adopted)
+
+
+def test_a_follower_with_a_hanging_disk_takes_no_more_than_twice_the_bytes_in_flight():
+    one = ScriptedNode(limits=Limits(in_flight=1000))
+    one.disk_works = False
+    for _ in range(5):
+        entries = entries_after(one.last, FIRST, bytes(800))
+        one.hear(2, m.Propose(FIRST, 1, prefix(one.last), 1, entries))
+    assert one.node.last_index == 4
+
+
+def test_a_snapshot_replaces_the_history_that_was_being_gathered():
+    one = ScriptedNode()
+    entries = entries_after(one.first, LATER, b"2", b"3", b"4", b"5")
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 5, 1, True, 3, 5))
+    one.hear(3, m.Propose(LATER, 5, prefix(one.first), 1, entries[:1]))
+    one.node.snapshot_received(snapshot_at(one, entries[2]))
+    one.run()
+    one.hear(3, m.Propose(LATER, 5, prefix(entries[2]), 4, entries[3:]))
+    assert (one.node.adopted_epoch, one.node.last_index) == (LATER, 5)
+
+
+def test_nothing_is_applied_until_the_snapshot_before_it_is_durable():
+    one = ScriptedNode()
+    entries = entries_after(one.first, FIRST, b"2", b"3", b"4")
+    one.disk_works = False
+    one.node.snapshot_received(snapshot_at(one, entries[1]))
+    one.hear(2, m.Propose(FIRST, 1, prefix(entries[1]), 4, entries[2:]))
+    assert one.applied == [one.first]
+    one.disk_works = True
+    one.run()
+    assert one.applied == [one.first, entries[2]]
+
+
+def test_a_snapshot_that_the_log_does_not_need_is_discarded():
+    one = ScriptedNode()
+    one.node.snapshot_received(snapshot_at(one, one.first))
+    one.run()
+    assert one.discarded == ["tree"]
+
+
+@pytest.mark.parametrize("ensemble", [ENSEMBLE, ENSEMBLE + 1])
+def test_lost_entries_are_sent_only_within_the_ensemble(ensemble):
+    one = ScriptedNode()
+    one.hear(3, m.Lost(ensemble, m.LogPrefix(0, 0), prefix(one.first)))
+    assert bool(one.take(m.FoundEntries)) == (ensemble == ENSEMBLE)
