@@ -166,11 +166,10 @@ class LogFile:
             intact -= 1
         return intact, max(index, reach.index)
 
-    def promote_older(self) -> None:
-        """Renumber the older meta page so that it becomes the newest."""
-        newest = self.states()[1]
-        start = (~newest.number & 1) * newest.free.page_bytes
-        unix.pwrite(self._descriptor, PAGE.pack(newest.number + 1), start + NUMBER_AT)
+    def renumber(self, number: int) -> None:
+        """Correct the number in the meta page that belongs to this transaction."""
+        start = (number & 1) * self.states()[1].free.page_bytes
+        unix.pwrite(self._descriptor, PAGE.pack(number), start + NUMBER_AT)
 
     def roll_back(self) -> None:
         """Overwrite the newest meta page with a copy of the older one, under a lower number."""

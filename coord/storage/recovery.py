@@ -90,7 +90,7 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
     # The other meta page may be the newest after all, with a number that is damaged or unwritten.
     following = attrs.evolve(older, number=newest.number + 1)
     if _is_valid(file, following, newest, flushed):
-        file.promote_older()
+        file.renumber(following.number)
         file.flush()
         return following.number
     if newest.number < flushed < _ALL_FLUSHED:
@@ -101,9 +101,16 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
         return newest.number
 
     if not _is_valid(file, newest, older, flushed):
-        file.check(older)
-        file.roll_back()
-        newest = older
+        lowered = attrs.evolve(newest, number=older.number + 1)
+        if lowered.number < newest.number and _is_valid(file, lowered, older, flushed):
+            file.renumber(lowered.number)  # damage had raised its number
+            newest = lowered
+        elif older.number < flushed:
+            raise Broken(f"transaction {flushed} is lost")
+        else:
+            file.check(older)
+            file.roll_back()
+            newest = older
     file.flush()  # the process may have ended between a commit and its flush
     return newest.number
 

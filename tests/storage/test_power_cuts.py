@@ -227,3 +227,31 @@ def test_a_file_that_lacks_a_flushed_transaction_is_damaged(open_log, tmp_path):
     file.write_bytes(before)
     with pytest.raises(DamagedLog, match=r"transaction \d+ is lost"):
         open_log()
+
+
+@pytest.mark.parametrize("page", [0, 1])
+@pytest.mark.parametrize("bit", [0, 1, 2, 3, 4, 40])
+def test_a_flipped_bit_in_a_transactions_number_never_loses_it(open_log, tmp_path, page, bit):
+    log, file = open_log(), tmp_path / "log" / "data.mdb"
+    log.write([ending_with(*history(1))])
+    log.close()
+    data = bytearray(file.read_bytes())
+    data[page * PAGE + NUMBER_AT + bit // 8] ^= 1 << bit % 8
+    file.write_bytes(data)
+    try:
+        assert open_log().last_index == 1
+    except DamagedLog:
+        assert bit == 0, "only a number of the wrong parity cannot be corrected"
+
+
+def test_a_flushed_transaction_with_a_raised_number_and_damage_is_not_torn(open_log, tmp_path):
+    log, file = open_log(), tmp_path / "log" / "data.mdb"
+    log.write([ending_with(*history(1))])
+    log.close()
+    data = bytearray(file.read_bytes())
+    newest = meta_pages(data)[1]
+    data[(newest.number & 1) * PAGE + NUMBER_AT + 1] ^= 1
+    data[newest.main.root * PAGE] ^= 1
+    file.write_bytes(data)
+    with pytest.raises(DamagedLog, match=r"transaction \d+ is lost"):
+        open_log()
