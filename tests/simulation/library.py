@@ -72,7 +72,7 @@ def draw_library_plan(seed: int) -> Plan:
         slow_disk=sometimes(rng, 0.2, 1000),
         full_disk=sometimes(rng, 0.1, 1500),
         wipe=sometimes(rng, 0.1, 1500),
-        rot=sometimes(rng, 0.4, 1000),
+        rot=sometimes(rng, 0.4, 250, 1000),
         client_cut=sometimes(rng, 0.8, 400, 1000),
     )
     return Plan(
