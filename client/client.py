@@ -43,7 +43,7 @@ from coord.client.recipes.discovery import (
 from coord.client.recipes.election import Backoff, Observation, Term, run_leader
 from coord.client.recipes.fence import StoredFence
 from coord.client.recipes.health import CHECK_SECONDS, HealthCheck
-from coord.client.recipes.keeping import KEPT_SECONDS, Kept, KeptPlace, keeping
+from coord.client.recipes.keeping import KEPT_SECONDS, Kept, keeping
 from coord.client.recipes.layouts import (
     ELECTIONS,
     LOCKS,
@@ -66,7 +66,6 @@ from coord.client.recipes.work_queue import (
     ATTEMPTS,
     BUCKET_ENTRIES,
     Claims,
-    Entries,
     QueuePaths,
     WorkQueue,
 )
@@ -680,9 +679,9 @@ class Client(Operations):
             refuse_no_number(name, number)
             if number < 1:
                 raise ValueError(f"{name} must be 1 at least, not {number}")
-        places = QueuePaths(self._below_root(path))
+        places = QueuePaths.below(self._below_root(path))
         claims = Claims(*self._shared(prove), places, attempts, self._full)
-        return WorkQueue(path, Entries(self._calls, places, bucket_entries), claims)
+        return WorkQueue(path, self._calls, places, claims, bucket_entries)
 
     def lease(
         self, path: str, seconds: float, data: bytes = b"", *, wait: bool | float = True
@@ -729,8 +728,8 @@ class Client(Operations):
         refuse_no_number("seconds", seconds)
         if not 0 < seconds < math.inf:
             raise ValueError(f"a znode is kept for some seconds, not for {seconds}")
-        place = KeptPlace(path, self._below_root(path), seconds)
-        return keeping(self._calls, self._janitor, self._nursery, place, data)
+        full = self._below_root(path)
+        return keeping(self._calls, self._janitor, self._nursery, full, data, seconds)
 
     def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> Queue:
         refuse_odd_data(data)

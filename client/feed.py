@@ -5,6 +5,7 @@ for the next state sends the reads, so an idle consumer costs no reads. Its back
 because the mirror needs each znode once, however often it has changed.
 """
 
+from collections.abc import Callable
 from functools import partial
 
 import trio
@@ -16,7 +17,6 @@ from coord.client.errors import ReplyLost
 from coord.client.mirror import Mirror, Need, ZnodeRead
 from coord.client.watch_registry import Change, EventListener
 from coord.client.znodes import Stat, Tree, Znode
-from coord.frozen import frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import (
     NoAuth,
@@ -49,21 +49,12 @@ RESERVED = "/zookeeper"
 """The servers write there without events, so a copy of it could not be kept right."""
 
 
-@frozen
-class Question:
-    """The request for one `Need`."""
-
-    opcode: OpCode
-    request: type[ExistsRequest | GetDataRequest | GetChildren2Request]
-    kind: WatcherType
-    """The kind of watch that it can set."""
-
-
-QUESTIONS = {
-    Need.STAT: Question(OpCode.EXISTS, ExistsRequest, WatcherType.DATA),
-    Need.DATA: Question(OpCode.GET_DATA, GetDataRequest, WatcherType.DATA),
-    Need.NAMES: Question(OpCode.GET_CHILDREN2, GetChildren2Request, WatcherType.CHILDREN),
+QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]] = {
+    Need.STAT: (OpCode.EXISTS, ExistsRequest, WatcherType.DATA),
+    Need.DATA: (OpCode.GET_DATA, GetDataRequest, WatcherType.DATA),
+    Need.NAMES: (OpCode.GET_CHILDREN2, GetChildren2Request, WatcherType.CHILDREN),
 }
+"""The request for each need, and the kind of watch that it can set."""
 _LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
@@ -181,11 +172,11 @@ class Feed(EventListener):
             read = self.mirror.next_read()
             if read is None:
                 return
-            question = QUESTIONS[read.need]
+            opcode, request, kind = QUESTIONS[read.need]
             path = self._prefix + read.path if read.path != "/" else self.path
-            watch = self.piecemeal and self._calls.watches.arms(path, question.kind)
+            watch = self.piecemeal and self._calls.watches.arms(path, kind)
             then = partial(self._receive, self.mirror.era, read)
-            connection.post(Pending(question.opcode, question.request(path, watch), then))
+            connection.post(Pending(opcode, request(path, watch), then))
 
     def _receive(self, era: int, read: ZnodeRead, reply: Reply) -> None:
         if era != self.mirror.era or reply.error in _LEAVING:

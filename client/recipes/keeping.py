@@ -23,23 +23,11 @@ from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
 from coord.client.puts import put
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.scopes import resting_on, scope
-from coord.frozen import define, frozen
+from coord.frozen import define
 from coord.wire.errors import NoNode
 
 KEPT_SECONDS = 30.0
 """The default time to live."""
-
-
-@frozen
-class KeptPlace:
-    """Which znode, and for how long."""
-
-    path: str
-    """As the client sees it."""
-    full: str
-    """At the servers."""
-    seconds: float
-    """Its time to live."""
 
 
 @define(eq=False)
@@ -73,10 +61,10 @@ class Kept:
         print(kept.path, kept.seconds)
     """
 
-    def __init__(self, calls: Calls, place: KeptPlace, znode: KeptZnode) -> None:
-        self.path: str = place.path
+    def __init__(self, calls: Calls, znode: KeptZnode, path: str, seconds: float) -> None:
+        self.path: str = path
         """The znode."""
-        self.seconds: float = place.seconds
+        self.seconds: float = seconds
         """Its time to live."""
         self.scope = trio.CancelScope()
         """The body's cancel scope."""
@@ -129,12 +117,12 @@ class Kept:
 
 @scope
 async def keeping(
-    calls: Calls, janitor: Janitor, nursery: trio.Nursery, place: KeptPlace, data: bytes
+    calls: Calls, janitor: Janitor, nursery: trio.Nursery, full: str, data: bytes, seconds: float
 ) -> AsyncIterator[Kept]:
     """Keep a znode while the body runs."""
-    parent, _, name = place.full.rpartition("/")
-    znode = KeptZnode(await calls.loop.attached(), parent, name, place.full)
-    kept = Kept(calls, place, znode)
+    parent, _, name = full.rpartition("/")
+    znode = KeptZnode(await calls.loop.attached(), parent, name, full)
+    kept = Kept(calls, znode, calls.user_path(full), seconds)
     try:
         await kept.update(data)
         nursery.start_soon(kept.renew)

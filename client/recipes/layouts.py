@@ -29,6 +29,7 @@ own layout the two are the same.
 import re
 import uuid
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Literal, TypeVar
 
 import attrs
@@ -163,60 +164,28 @@ _COORD_SHARED = _known_as(
     }
 )
 
-# kazoo creates the parent once and then relies on it, so the parent must not be a container.
-_KAZOO = Layout(
-    {"write": "{marker}__lock__"},
-    lazy_pattern("(__lock__)" + _NUMBER),
-    {"__lock__": "write"},
-    dashes=False,
-    container=False,
-)
 
-_KAZOO_SHARED = Layout(
-    {"write": "{marker}__lock__", "read": "{marker}__rlock__", "upgrade": "{marker}-up__lock__"},
-    lazy_pattern("(-up__lock__|__lock__|__rlock__)" + _NUMBER),
-    {"__lock__": "write", "__rlock__": "read", "-up__lock__": "upgrade"},
-    dashes=False,
-    container=False,
-)
+def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) -> Layout:
+    """Return the layout of another library: a name is the prefix, a tag and the number.
 
-_CURATOR = Layout(
-    {"write": "_c_{marker}-lock-"},
-    lazy_pattern("(lock-)" + _NUMBER),
-    {"lock-": "write"},
-    dashes=True,
-    container=True,
-)
+    If several tags mean one kind, we write the first. Only Curator's parents are containers: kazoo
+    creates the parent once and then relies on it.
+    """
+    prefixes = {kind: prefix + tag for tag, kind in reversed([*tags.items()])}
+    pattern = lazy_pattern(f"({'|'.join(tags)}){_NUMBER}")
+    return Layout(prefixes, pattern, tags, dashes=is_curator, container=is_curator)
 
-_CURATOR_SHARED = Layout(
-    {
-        "write": "_c_{marker}-__WRIT__",
-        "read": "_c_{marker}-__READ__",
-        "upgrade": "_c_{marker}-up-__WRIT__",
-    },
-    lazy_pattern("(up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
-    {"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"},
-    dashes=True,
-    container=True,
-)
 
-_CURATOR_LATCH = Layout(
-    {"write": "_c_{marker}-latch-"},
-    lazy_pattern("(latch-)" + _NUMBER),
-    {"latch-": "write"},
-    dashes=True,
-    container=True,
+_KAZOO = _theirs("{marker}", {"__lock__": "write"})
+_KAZOO_SHARED = _theirs(
+    "{marker}", {"__lock__": "write", "__rlock__": "read", "-up__lock__": "upgrade"}
 )
-
+_curators = partial(_theirs, "_c_{marker}-", is_curator=True)
+_CURATOR = _curators({"lock-": "write"})
+_CURATOR_SHARED = _curators({"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"})
+_CURATOR_LATCH = _curators({"latch-": "write"})
 # go-zookeeper takes Curator's and kazoo's names for contenders too.
-_ZK = Layout(
-    {"write": "_c_{marker}-lock-"},
-    lazy_pattern("(lock-|__)" + _NUMBER),
-    {"lock-": "write", "__": "write"},
-    dashes=False,
-    container=False,
-    sign=_SIGN,
-)
+_ZK = attrs.evolve(_theirs("_c_{marker}-", {"lock-": "write", "__": "write"}), sign=_SIGN)
 
 _GO = lazy_pattern(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
 _UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
@@ -232,21 +201,12 @@ def is_surely_go(name: str) -> bool:
     return may_be_go(name) and _UUID4.match(name) is None
 
 
-_CURATOR_ANY = Layout(
-    {},
-    lazy_pattern("(lock-|latch-|up-__WRIT__|__WRIT__|__READ__)" + _NUMBER),
-    _CURATOR_TAGS,
-    dashes=True,
-    container=True,
-)
-
 LOCKS: dict[LayoutName, Layout] = {
     "coord": _COORD_LOCK,
     "kazoo": _KAZOO,
     "curator": _CURATOR,
     "zk": _ZK,
 }
-"""Exclusive locks."""
 
 SHARED: dict[LayoutName, Layout] = {
     "coord": _COORD_SHARED,
@@ -260,13 +220,12 @@ ELECTIONS: dict[LayoutName, Layout] = {
     "kazoo": _KAZOO,
     "curator": _CURATOR_LATCH,
 }
-"""Elections."""
 
 
 SEEN: dict[LayoutName, Layout] = {
     "coord": _COORD_LOCK,
     "kazoo": _KAZOO_SHARED,
-    "curator": _CURATOR_ANY,
+    "curator": _curators(_CURATOR_TAGS),
     "zk": _ZK,
 }
 """The layouts by which `describe_lock` parses contenders of every kind."""
@@ -322,7 +281,6 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
         limit=None,
     ),
 }
-"""Semaphores."""
 
 _OF_A_HOLD = lazy_pattern(
     f"/{_OURS}(-|__)"  # contenders and permits

@@ -115,26 +115,15 @@ class QueuePaths:
     """The paths of a queue's parts."""
 
     root: str
+    entries: str
+    taken: str
+    dead: str
+    marks: str
 
-    @property
-    def entries(self) -> str:
-        """The parent of the buckets."""
-        return f"{self.root}/entries"
-
-    @property
-    def taken(self) -> str:
-        """The parent of the claims."""
-        return f"{self.root}/taken"
-
-    @property
-    def dead(self) -> str:
-        """The parent of the buckets of dead entries."""
-        return f"{self.root}/dead"
-
-    @property
-    def marks(self) -> str:
-        """The parent of the marks."""
-        return f"{self.root}/marks"
+    @classmethod
+    def below(cls, root: str) -> "QueuePaths":
+        """Return the paths of the queue at `root`."""
+        return cls(root, f"{root}/entries", f"{root}/taken", f"{root}/dead", f"{root}/marks")
 
     def bucket(self, name: str) -> Bucket:
         """Return the paths of a bucket."""
@@ -165,101 +154,6 @@ def id_of(name: str) -> str:
 def creations(stat: Stat) -> int:
     """Return how many children a znode ever had; its cversion counts deletions too."""
     return (stat.cversion + stat.num_children) // 2
-
-
-class Entries:
-    """Puts, counts and lists the entries of a queue."""
-
-    def __init__(self, calls: Calls, places: QueuePaths, bucket_entries: int) -> None:
-        self._calls = calls
-        self._places = places
-        self._bucket_entries = bucket_entries
-        self._puts = 0
-
-    async def put(self, data: bytes, guard: Guard | None) -> str:
-        """Put an entry exactly once; return its id."""
-        operation = once.Operation(self._calls, self._places.marks, "put")
-        guards = demanded(guard, self._calls)
-        if self._puts % SWEEP_EVERY == 0:
-            self._places.refuse_kazoos(self._calls, await self._names(self._places.root))
-            await self._sweep()
-        self._puts += 1
-        while True:
-            bucket = await self._newest()
-            path = f"{bucket.path}/{operation.marker}-"
-            create = multi.create(path, data, CreateFlag.PERSISTENT_SEQUENTIAL)
-            try:
-                await operation.attempt(*guards, create)
-            except once.NotDone:
-                continue
-            except MultiFailed as failed:
-                if not isinstance(failed.error, NoNode) or 0 <= failed.place < len(guards):
-                    raise failed.error from None
-                await self._places.ensure(self._calls)
-            else:
-                return operation.marker
-
-    async def size(self) -> int:
-        """Return the number of entries, claimed or not, without the dead ones."""
-        size = 0
-        for name in await self._buckets(self._places.entries):
-            stat = await self._calls.exists(self._places.bucket(name).path)
-            size += 0 if stat is None else stat.num_children
-        return size
-
-    async def dead(self) -> list[Entry]:
-        """Return the dead entries, the oldest first."""
-        found = []
-        for bucket in await self._buckets(self._places.dead):
-            folder = self._places.bucket(bucket).dead
-            for name in sorted(await self._names(folder), key=by_age):
-                try:
-                    znode = await self._calls.get(f"{folder}/{name}")
-                except NoNode:
-                    continue
-                found.append(Entry(id_of(name), znode.data))
-        return found
-
-    async def _newest(self) -> Bucket:
-        """Return a bucket that has room for another entry."""
-        while True:
-            names = await self._buckets(self._places.entries)
-            self._places.refuse_kazoos(self._calls, names)
-            number = int(names[-1]) if names else 0
-            if names:
-                bucket = self._places.bucket(names[-1])
-                stat = await self._calls.exists(bucket.path)
-                if stat is not None and creations(stat) < self._bucket_entries:
-                    return bucket
-            bucket = self._places.bucket(f"{number + 1:010d}")
-            await self._calls.ensure(bucket.taken)
-            try:
-                await self._calls.create(bucket.path, b"")
-            except (NodeExists, ReplyLost):
-                continue
-            except NoNode:
-                await self._places.ensure(self._calls)
-
-    async def _buckets(self, parent: str) -> list[str]:
-        return sorted(await self._names(parent))
-
-    async def _names(self, path: str) -> list[str]:
-        try:
-            return (await self._calls.children(path))[0]
-        except NoNode:
-            return []
-
-    async def _sweep(self) -> None:
-        # A new znode tells the servers' time. It is ephemeral in case its delete is lost.
-        with suppress(ZooKeeperError):  # the put itself reports what is wrong
-            folder = await self._calls.exists(self._places.marks)
-            if folder is None or folder.num_children < once.MARKS_MAX:
-                return
-            path, stat = await self._calls.create(
-                f"{self._places.marks}/now-", b"", CreateFlag.EPHEMERAL_SEQUENTIAL
-            )
-            self._calls.loop.post(OpCode.DELETE, DeleteRequest(path, -1))
-            await once.sweep(self._calls, folder, self._places.marks, stat.ctime_ms)
 
 
 async def delete_bucket(calls: Calls, bucket: Bucket) -> None:
@@ -660,7 +554,7 @@ ATTEMPTS = 5
 """How often an entry is claimed before it is dead."""
 
 
-@frozen
+@define(eq=False)
 class WorkQueue:
     """A queue of work: `put` on one side, `claim` on the other.
 
@@ -672,8 +566,11 @@ class WorkQueue:
 
     path: str
     """The queue."""
-    _entries: Entries
-    _claims: Claims
+    _calls: Calls = attrs.field(repr=False)
+    _places: QueuePaths = attrs.field(repr=False)
+    _claims: Claims = attrs.field(repr=False)
+    _bucket_entries: int
+    _puts: int = attrs.field(default=0, init=False, repr=False)
 
     async def put(self, data: bytes, *, guard: Guard | None = None) -> str:
         """Put an entry exactly once; return its id, 32 hexadecimal digits.
@@ -685,7 +582,26 @@ class WorkQueue:
         Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
         hold of the `guard` has ended, and ValueError if kazoo has entries in the queue.
         """
-        return await self._entries.put(data, guard)
+        operation = once.Operation(self._calls, self._places.marks, "put")
+        guards = demanded(guard, self._calls)
+        if self._puts % SWEEP_EVERY == 0:
+            self._places.refuse_kazoos(self._calls, await self._names(self._places.root))
+            await self._sweep()
+        self._puts += 1
+        while True:
+            bucket = await self._newest()
+            path = f"{bucket.path}/{operation.marker}-"
+            create = multi.create(path, data, CreateFlag.PERSISTENT_SEQUENTIAL)
+            try:
+                await operation.attempt(*guards, create)
+            except once.NotDone:
+                continue
+            except MultiFailed as failed:
+                if not isinstance(failed.error, NoNode) or 0 <= failed.place < len(guards):
+                    raise failed.error from None
+                await self._places.ensure(self._calls)
+            else:
+                return operation.marker
 
     def claim(self, *, wait: bool | float = True) -> AbstractAsyncContextManager[Claim]:
         """Work on an entry while a block runs.
@@ -707,7 +623,11 @@ class WorkQueue:
         queue = zk.queue("/work")
         print(await queue.size(), "to do,", len(await queue.dead()), "dead")
         """
-        return await self._entries.size()
+        size = 0
+        for name in await self._names(self._places.entries):
+            stat = await self._calls.exists(self._places.bucket(name).path)
+            size += 0 if stat is None else stat.num_children
+        return size
 
     async def dead(self) -> list[Entry]:
         """Return the entries that were claimed too often without being finished, oldest first.
@@ -715,4 +635,51 @@ class WorkQueue:
         for entry in await queue.dead():
             print(entry.id, entry.data)
         """
-        return await self._entries.dead()
+        found = []
+        for bucket in await self._names(self._places.dead):
+            folder = self._places.bucket(bucket).dead
+            for name in sorted(await self._names(folder), key=by_age):
+                try:
+                    znode = await self._calls.get(f"{folder}/{name}")
+                except NoNode:
+                    continue
+                found.append(Entry(id_of(name), znode.data))
+        return found
+
+    async def _newest(self) -> Bucket:
+        """Return a bucket that has room for another entry."""
+        while True:
+            names = await self._names(self._places.entries)
+            self._places.refuse_kazoos(self._calls, names)
+            number = int(names[-1]) if names else 0
+            if names:
+                bucket = self._places.bucket(names[-1])
+                stat = await self._calls.exists(bucket.path)
+                if stat is not None and creations(stat) < self._bucket_entries:
+                    return bucket
+            bucket = self._places.bucket(f"{number + 1:010d}")
+            await self._calls.ensure(bucket.taken)
+            try:
+                await self._calls.create(bucket.path, b"")
+            except (NodeExists, ReplyLost):
+                continue
+            except NoNode:
+                await self._places.ensure(self._calls)
+
+    async def _names(self, path: str) -> list[str]:
+        try:
+            return sorted((await self._calls.children(path))[0])
+        except NoNode:
+            return []
+
+    async def _sweep(self) -> None:
+        # A new znode tells the servers' time. It is ephemeral in case its delete is lost.
+        with suppress(ZooKeeperError):  # the put itself reports what is wrong
+            folder = await self._calls.exists(self._places.marks)
+            if folder is None or folder.num_children < once.MARKS_MAX:
+                return
+            path, stat = await self._calls.create(
+                f"{self._places.marks}/now-", b"", CreateFlag.EPHEMERAL_SEQUENTIAL
+            )
+            self._calls.loop.post(OpCode.DELETE, DeleteRequest(path, -1))
+            await once.sweep(self._calls, folder, self._places.marks, stat.ctime_ms)
