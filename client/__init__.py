@@ -6,12 +6,10 @@ After `from coord import client`:
         async with zk.lock("/locks/nightly") as held:
             await work(held.token)
 
-The layers, each of which knows only those before it: `session` (until when it is known to live),
-`connection` (one connection), `session_loop` (one session over many connections, with `servers`:
-requests wait for a connection and for their replies), `calls` (single requests), `transactions`,
-`operations` (kazoo's names; `lost_replies` finds out what became of a write), `watches`, `recipes`;
-`client` is all of it as one object, made as `config` says. Programs without Trio have `blocking`
-and `asyncio`, which keep that object in a thread (`bridge`, `remote`).
+Each layer imports only the layers before it: `session` (how long the session is known to live),
+`connection` (one connection), `session_loop` (one session over many connections), `calls` (single
+requests), `transactions`, `operations` (kazoo's names), `watches`, `recipes`, and `client`, which
+joins them in one object. `blocking` and `asyncio` run that object in a thread (`bridge`, `remote`).
 """
 
 from importlib import import_module
@@ -216,7 +214,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import what is for programs without Trio when it is asked for."""
+        """Import `asyncio` and `blocking` at their first use."""
         if name in ("asyncio", "blocking"):
             return import_module(f"coord.client.{name}")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,4 +1,4 @@
-"""What a client asks of an ensemble of coord for the commands: changes, and backups."""
+"""The requests that only coord's commands send: reconfiguration, log entries and backups."""
 
 from itertools import takewhile
 from typing import Final
@@ -21,11 +21,11 @@ from coord.wire.requests import (
 
 
 async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
-    """Ask for another configuration, or with `is_trial` what it would be.
+    """Change the configuration; with `is_trial`, only ask what it would become.
 
-    A refusal stands in the reply, with its reason. Raises NoAuth without the right to write
-    /zookeeper/config, Unimplemented where the server is none of coord's or an older one; after
-    ConnectionLoss a change may have been made or not.
+    A refusal comes in the reply, with its reason. Raises NoAuth without the right to write
+    /zookeeper/config, and Unimplemented from ZooKeeper or an older coord. After ConnectionLoss the
+    outcome is unknown.
     """
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     reply: AlterReply = await requests.read(OpCode.ALTER, AlterRequest(wanted, is_trial))
@@ -33,10 +33,10 @@ async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) 
 
 
 async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesReply:
-    """Return the next entries of the ensemble's log behind this one; none: there are none yet.
+    """Return the next log entries after the index `after`, if there are any yet.
 
-    Raises NoAuth, Unimplemented where the server is none of coord's or an older one, BadArguments
-    when it does not have them any more.
+    Raises NoAuth, Unimplemented from ZooKeeper or an older coord, and BadArguments if the server
+    has trimmed those entries.
     """
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after, rehearsed_s))
@@ -44,28 +44,25 @@ async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesRe
 
 
 ASK_AGAIN_S: Final = 0.1
-"""When the state has to be flushed first, or another backup is being taken."""
+"""The pause while the server writes a checkpoint or serves another backup."""
 
 
 async def backup_pieces(zk: Client, number: int) -> list[bytes]:
-    """Return the next pieces of a backup that has begun: `number` and some that follow it.
-
-    Raises what `backup_piece` does.
-    """
+    """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
     await requests.exchange_all(asked)
-    # Behind the last piece there are errors; what is lost is asked for again.
+    # Requests past the last piece fail. The caller asks again for lost pieces.
     answered = takewhile(lambda each: each.error == 0, asked)
     pieces = [each.decoded(None, str).piece for each in answered]
     return pieces or [await backup_piece(zk, number)]
 
 
 async def backup_piece(zk: Client, number: int) -> bytes:
-    """Return a piece of a backup: one after the other from 0 on, which begins one.
+    """Return one piece of a backup. Ask in order; piece 0 starts the backup.
 
-    Raises NoAuth, Unimplemented where the server is none of coord's or an older one, BadArguments
-    when another server answers now, or the backup took too long: then begin anew.
+    Raises NoAuth, and Unimplemented from ZooKeeper or an older coord. BadArguments means that the
+    server has changed or the backup took too long: start again.
     """
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     while True:

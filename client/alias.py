@@ -1,10 +1,8 @@
-"""The name `client`, by which programs imported this library before it was `coord.client`.
+"""Keeps `import client` working, the library's former name.
 
-The older name leads to the same modules, so a class is the same under both. It works where nothing
-else is called so. An installation has no folder of that name: .build/_coord_alias.py leads here.
-
-Programs, and what they have pickled, also name modules that the library had then. Each leads to the
-one in which its classes are now.
+Both names lead to the same modules, so a class is the same under both. The alias applies only if no
+other module is called `client`. An installation has no such folder: .build/_coord_alias.py leads
+here. Programs and pickles also name modules that have moved since; see `MOVED`.
 """
 
 import sys
@@ -41,11 +39,11 @@ MOVED = {
     "tls": "config",
     "tree": "znodes",
 }
-"""Module of the first release -> where what users had from it is now."""
+"""Module of the first release -> the module that has its public names now."""
 
 
 class Alias(MetaPathFinder, Loader):
-    """Finds `client.errors` and the like: what they name is the module `coord.client.errors`."""
+    """Resolves `client.X` to `coord.client.X`."""
 
     def find_spec(
         self, name: str, _path: Sequence[str] | None, _target: ModuleType | None = None
@@ -55,7 +53,7 @@ class Alias(MetaPathFinder, Loader):
         return spec_from_loader(name, self) if is_ours else None
 
     def exec_module(self, module: ModuleType) -> None:
-        """Let the module that is meant take the place of this new, empty one."""
+        """Replace the new, empty module with the real one."""
         sys.modules[module.__name__] = import_module(_home(module.__name__))
 
 
@@ -66,7 +64,7 @@ def _home(name: str) -> str:
 
 
 def install() -> None:
-    """Give the older name to this library, and to each module of it that is there already."""
+    """Register the former name for the library and its loaded modules."""
     ours = [name for name in sys.modules if f"{name}.".startswith(f"coord.{FORMER}.")]
     sys.modules |= {name.removeprefix("coord."): sys.modules[name] for name in ours}
     sys.meta_path.insert(0, Alias())

@@ -1,20 +1,22 @@
-"""Arguments that cannot be meant: refused with their name, and with what would be right.
-
-All are ValueErrors, those included that only the encoding of a request finds: EncodeError.
-"""
+"""Checks of arguments. Each raises a ValueError that names the argument and says what to pass."""
 
 import re
 from collections.abc import Mapping
-from numbers import Real
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from coord.client.refusals import fault_of_path
+from coord.client.errors import fault_of_path
 from coord.client.session import ExportedSession
+from coord.lazy import LazyModule
 from coord.wire.records import Acl
+
+if TYPE_CHECKING:
+    import numbers as numbers
+else:
+    numbers = LazyModule("numbers")
 
 
 def refuse_odd_data(data: object) -> None:
-    """Raise ValueError for what is no data of a znode."""
+    """Raise ValueError unless `data` is bytes-like or None."""
     if isinstance(data, str):
         text = data if len(data) <= 20 else f"{data[:20]}…"
         raise ValueError(f"data must be bytes, not a text: write {text!r}.encode()")  # noqa: TRY004
@@ -23,33 +25,33 @@ def refuse_odd_data(data: object) -> None:
 
 
 def refuse_no_number(name: str, number: object) -> None:
-    """Raise ValueError for a text, or anything else, where there must be a number."""
-    if not isinstance(number, Real):
+    """Raise ValueError unless `number` is a real number."""
+    if not isinstance(number, numbers.Real):
         raise ValueError(f"{name} must be a number, not {number!r:.40}")  # noqa: TRY004
 
 
 def refuse_odd_flags(**flags: object) -> None:
-    """Raise ValueError for a number or a text that counts as True, and means something else.
+    """Raise ValueError for a truthy number or text that does not mean true.
 
-    Such are `ephemeral=30` and `recursive="false"`. What says true does, as 1 and "yes".
+    `ephemeral=30` and `recursive="false"` are refused; 1 and "yes" are accepted.
     """
     for name, flag in flags.items():
-        is_odd = flag and flag != 1 and isinstance(flag, Real | str | bytes)
+        is_odd = flag and flag != 1 and isinstance(flag, numbers.Real | str | bytes)
         if is_odd and str(flag).lower() not in ("1", "true", "yes", "on"):
             raise ValueError(f"{name} must be True or False, not {flag!r:.40}")
 
 
 def refuse_fraction(name: str, number: object) -> None:
-    """Raise ValueError for what is no whole number; 2.0 is one."""
-    if not isinstance(number, Real) or number % 1 != 0:
+    """Raise ValueError unless `number` is whole; 2.0 counts as whole."""
+    if not isinstance(number, numbers.Real) or number % 1 != 0:
         raise ValueError(f"{name} must be a whole number, not {number!r:.40}")
 
 
 def data_by_path(znodes: Any) -> dict[str, bytes]:
-    """Return the data of each path; raise ValueError for anything but a mapping, or its items."""
+    """Return a dict of a mapping or of its items; raise ValueError for anything else."""
     try:
         items = [*(znodes.items() if isinstance(znodes, Mapping) else znodes)]
-        if not any(isinstance(each, str) for each in items):  # one of two letters looks like a pair
+        if not any(isinstance(each, str) for each in items):  # "ab" would unpack as a pair
             return dict(items)
     except (TypeError, ValueError):
         pass
@@ -57,20 +59,20 @@ def data_by_path(znodes: Any) -> dict[str, bytes]:
 
 
 def refuse_no_function(name: str, given: object) -> None:
-    """Raise ValueError for what was called already, and anything else that cannot be called."""
+    """Raise ValueError unless `given` is callable: users pass `f()` for `f`."""
     if not callable(given):
         raise ValueError(f"{name} must be a function, not what it returns, as {given!r:.40}")  # noqa: TRY004
 
 
 def refuse_odd_session(session: object) -> None:
-    """Raise ValueError for what resumes no session; it may be a secret, so it is not repeated."""
+    """Raise ValueError for a wrong type. The value may be secret, so the error omits it."""
     if not isinstance(session, ExportedSession | None):
         kind = type(session).__name__
         raise ValueError(f"session must be what zk.export_session() returned, not a {kind}")  # noqa: TRY004
 
 
 def refuse_odd_request(request: Any) -> None:
-    """Raise ValueError that names the argument for which a request cannot be encoded, if it can."""
+    """Raise ValueError for an argument that keeps the request from being encoded."""
     for part in [each.request for each in getattr(request, "operations", ())] or [request]:
         refuse_odd_data(getattr(part, "data", None))
         if isinstance(path := getattr(part, "path", ""), str) and re.search(

@@ -1,12 +1,12 @@
-"""Who asks for a hold, and whether that thread or task would wait for itself.
+"""Detects a thread or task that asks for a lock and would wait for itself.
 
 A hold belongs to its block. A `with` statement in a function ends in the thread or task where it
-began. Any other block may be left elsewhere: a framework resumes a generator in whichever thread is
-idle, and a program may pass on an ExitStack. The thread that entered such a block is free to ask
-for the same lock again, and waits like any other.
+began. Any other block may end elsewhere: a framework resumes a generator in any idle thread, and a
+program may pass on an ExitStack. The thread that entered such a block may ask for the same lock
+again, and waits like any other thread.
 
-So a block has owners, which must go on for it to end, and a request stops some from going on while
-it waits. A request that stops an owner of the holder would wait for ever.
+So each block has *owners*, which must run for the block to end, and each waiting request *stops*
+some owners. A request that stops an owner of the holder's block is a deadlock.
 """
 
 import sys
@@ -23,33 +23,33 @@ from weakref import ref
 from coord.client import standstill
 
 PARENTS: ContextVar[tuple[int, ...]] = ContextVar("PARENTS", default=())
-"""The ids of the last threads and tasks that held something in this context, or in its origin."""
+"""The ids of the last threads and tasks that had a hold in this context or its ancestors."""
 
 PARENTS_MAX = 8
 
 _ITSELF = 0
-"""Owns a block that only the thread or task which entered it can leave."""
+"""The owner of a block that only the entering thread or task can leave."""
 _ANYBODY = 1
-"""Owns any other block; stopped where nobody but the asker is there."""
+"""The owner of any other block. It is stopped if the asker is the only thread or task."""
 
 _GENERATOR = CO_GENERATOR | CO_ASYNC_GENERATOR
 _STACKS = (ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__)
 
 
 def note_parent(who: object) -> None:
-    """Let the tasks that a holder starts from now on know of it."""
+    """Record a holder, so that the tasks that it starts from now on know their parent."""
     if id(who) not in (known := PARENTS.get()):
         PARENTS.set((id(who), *known)[:PARENTS_MAX])
 
 
 class Asker(ABC):
-    """A thread or a task, for one request."""
+    """The thread or task behind one request for a hold."""
 
     owners: tuple[int, ...] = (_ITSELF,)
     _stopped: tuple[int, ...] = (_ITSELF,)
 
     def __init__(self, who: Any, identity: object = None) -> None:
-        """`identity` changes when its earlier requests shall no longer count as its own."""
+        """A new `identity` separates this request from earlier ones of the same thread."""
         # Weak: a task keeps its result, which may be all that keeps a block open.
         self._who = ref(who) if who is not None else lambda: None
         self.key = id(who)
@@ -61,7 +61,7 @@ class Asker(ABC):
         return self._who()
 
     def enters(self, caller: FrameType | None) -> None:
-        """Hear that the request is for a block, and which frame enters it."""
+        """Find the owners of the block that `caller` enters, and the owners that it stops."""
         self.owners = _owners_from(caller)
         stopped = {_ITSELF, *self.owners} - {_ANYBODY}
         while caller is not None:
@@ -79,17 +79,17 @@ class Asker(ABC):
         return self._is_alone()
 
     def waits_for_a_thread(self) -> bool:
-        """Whether its block cannot end before another thread has done something."""
+        """Whether the asker's block cannot end before another thread acts."""
         return False
 
     def _is_alone(self) -> bool:
-        """Whether the program has nobody else who could leave a block."""
+        """Whether the program has no other thread or task that could leave a block."""
         return (
             sum(not each.name.startswith(("coord ", "Trio ")) for each in threading.enumerate()) < 2
         )
 
     def describe(self) -> str:
-        """Return its name, and the line at which it is."""
+        """Return the asker's name and current line."""
         if (who := self.who) is None:
             return "a block that was left open"
         name, line = self._find(who)
@@ -100,11 +100,11 @@ class Asker(ABC):
 
 
 ASKER: ContextVar[Asker] = ContextVar("ASKER")
-"""Who waits elsewhere for this task, as a blocked thread; unset where nobody does."""
+"""The thread or asyncio task that waits for this Trio task; unset in Trio programs."""
 
 
 class TrioAsker(Asker):
-    """A task of Trio, whose blocks never leave it."""
+    """A Trio task. Its blocks always end in the same task."""
 
     def _find(self, who: Any) -> tuple[str, str | None]:
         return f"task {who.name}", standstill.line_awaited(who.coro)
@@ -114,7 +114,7 @@ class ThreadAsker(Asker):
     """A thread."""
 
     def waits_for_a_thread(self) -> bool:
-        """Whether it is in its block, and waits in `threading`: for a future, a queue, a thread."""
+        """Whether the thread is inside its block and waits for a future, a queue or a thread."""
         frame = sys._current_frames().get(getattr(self.who, "ident", 0))  # noqa: SLF001
         is_waiting = frame is not None and frame.f_globals is vars(threading)
         return is_waiting and _ITSELF in self.owners

@@ -4,9 +4,9 @@
         async with zk.lock("/locks/nightly") as held:
             await work(held.token)
 
-A lost lock cancels the body, and LockLost comes out of the block. `asyncio.timeout` and cancelled
-tasks end what waits, and nothing is left behind. All clients of a process live in one thread of
-their own: a session lives on while the loop is busy.
+A lost lock cancels the body, and the block raises LockLost. `asyncio.timeout` and cancellation end
+any wait and leave nothing on the servers. All clients of a process run in one background thread, so
+a session stays alive while the loop is busy.
 """
 
 from contextlib import AbstractAsyncContextManager
@@ -15,7 +15,7 @@ from typing import Any, TypeVar, Unpack, cast
 
 from coord import client
 from coord.client import stubs
-from coord.client.asyncio_tasks import ASYNCIO
+from coord.client.asyncio_tasks import ASYNCIO, TaskScope
 from coord.client.bridge import trio_thread
 from coord.client.config import ClientConfig, Overrides
 from coord.client.shared import EarlySharing, shared_class
@@ -30,7 +30,7 @@ stubs.refresh()
 @wraps(client.connect)
 def connect(*arguments: Any, **settings: Any) -> Any:
     """Keep a session while a block runs: see `client.connect`."""
-    return ASYNCIO.block(trio_thread(), partial(client.connect, *arguments, **settings))
+    return TaskScope(trio_thread(), partial(client.connect, *arguments, **settings))
 
 
 class SharedAsyncioClient(EarlySharing, shared_class(ASYNCIO)):  # type: ignore[misc]
@@ -49,9 +49,9 @@ def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> client.
             async with zk.lock("/locks/orders"):
                 ...
 
-    For programs that run one loop after another, as Django's async views under WSGI, Celery's tasks
-    and notebooks. There is no block. It connects at its first use, without blocking the loop, again
-    after a fork, and closes the session when the process ends.
+    Use it in programs that run one loop after another: Django's async views under WSGI, Celery's
+    tasks, notebooks. The client needs no block. It connects at its first use without blocking the
+    loop, reconnects after a fork, and closes its session when the process ends.
     """
     return cast("client.Client", SharedAsyncioClient.of(hosts, overrides))
 
@@ -59,16 +59,16 @@ def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> client.
 def entered(
     manager: AbstractAsyncContextManager[Result],
 ) -> AbstractAsyncContextManager[Result]:
-    """Enter in the thread what was made for Trio, as the test kit.
+    """Enter a Trio context manager, such as the test kit, from asyncio.
 
     async with client.asyncio.entered(testing.ensemble()) as servers, servers.connect() as zk:
         await zk.create("/a")
     """
-    return ASYNCIO.block(trio_thread(), lambda: manager)
+    return TaskScope(trio_thread(), lambda: manager)
 
 
 def __getattr__(name: str) -> Any:
-    """Return what the client for Trio has by that name: errors and annotations are the same."""
+    """Return the Trio client's object of that name: errors and annotations are the same."""
     if name not in client.__all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(client, name)

@@ -1,8 +1,8 @@
-"""How tasks of asyncio wait for the thread of their clients, and are cancelled after a loss."""
+"""The asyncio side of the bridge: tasks wait for the Trio thread, and a lost hold cancels them."""
 
 import asyncio  # noqa: TID251  (for programs that are written with it)
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
 from inspect import isawaitable
@@ -22,27 +22,27 @@ from coord.client.bridge import (
     TrioThread,
     Visit,
     awaited_by,
-    is_own,
+    is_body_error,
     loss_in,
     take_back,
 )
 from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import CLOSED, ClientClosed
 from coord.client.logs import LibraryLog
-from coord.client.remote import Flavour, Remote
+from coord.client.remote import Flavour, Remote, Work
 from coord.client.scopes import Enterable
 
 _log = LibraryLog("asyncio")
 
 
 class Answers:
-    """What the thread has for a task of this loop."""
+    """The queue of outcomes and visits from the Trio thread to one task."""
 
     def __init__(self) -> None:
         self.move_here()
 
     def move_here(self) -> None:
-        """Have what comes from now on in the loop that runs."""
+        """Deliver future answers to the running loop."""
         try:
             self._loop = asyncio.get_running_loop()
         except RuntimeError:
@@ -50,10 +50,9 @@ class Answers:
             raise RuntimeError(text) from None
         self._queue: asyncio.Queue[Outcome[Any] | Visit] = asyncio.Queue()
         self.get = self._queue.get
-        """Wait for the next."""
 
     def put(self, answer: Outcome[Any] | Visit) -> None:
-        """Take one, from the thread."""
+        """Add an answer; called in the Trio thread."""
         try:
             self._loop.call_soon_threadsafe(self._queue.put_nowait, answer)
         except RuntimeError:  # the loop was closed: nobody waits any longer
@@ -63,10 +62,10 @@ class Answers:
     async def end(
         self, requests: int = 0, hurry: Callable[[], object] = lambda: None
     ) -> Outcome[Any]:
-        """Wait for the outcome, whoever cancels this: it comes soon.
+        """Wait for the outcome, which comes soon, even if the task is cancelled.
 
-        requests: how many cancellations of this task are known of; others are raised then.
-        hurry: cancels what takes longer, as to wait for the others at a barrier.
+        requests: the number of cancellations already known. A further one is raised at the end.
+        hurry: cancels a long wait, such as that for the others at a barrier.
         """
         cancelled: asyncio.CancelledError | None = None
         while True:
@@ -87,13 +86,13 @@ class Answers:
 
 
 def _note_wait(cancelled: asyncio.CancelledError, outcome: Outcome[Any]) -> None:
-    """Say what was waited for: asyncio raises its TimeoutError from this cancellation."""
+    """Note the wait on the cancellation, from which asyncio raises its TimeoutError."""
     for sentence in awaited_by(outcome):
         cancelled.add_note(sentence)
 
 
 def _requests() -> int:
-    """Return how often it was asked for that this task be cancelled."""
+    """Return the number of pending cancellation requests of this task."""
     task = asyncio.current_task()
     return 0 if task is None else task.cancelling()
 
@@ -106,10 +105,10 @@ async def _wait(
     *,
     is_block: bool = False,
 ) -> Any:
-    """Return what came out. When it is cancelled, give up, and wait until all is cleaned up.
+    """Return the result. If cancelled, give up and wait for the cleanup.
 
-    refuse: takes what came out all the same.
-    is_block: whether giving up takes back what came out.
+    refuse: gets a result that arrived after the cancellation.
+    is_block: whether giving up releases the result.
     """
     try:
         while isinstance(outcome := await answers.get(), Visit):
@@ -133,7 +132,7 @@ async def _wait(
 
 
 async def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
-    """Pause a task that Python is about to stop, and say so; a holder goes on, to be told."""
+    """Pause a task that Python is about to stop; return whether it paused. Holders go on."""
     if not PROCESS.pauses_caller or any(
         each.body.holds for each in _inside.get(asyncio.current_task(), ())
     ):
@@ -164,52 +163,52 @@ _inside: dict[asyncio.Task[Any] | None, tuple["TaskBody", ...]] = {}
 
 
 def _bodies(task: asyncio.Task[Any] | None) -> list[Body]:
-    """Return those that a task is in, without those it was cancelled for: it may clean up."""
+    """Return the bodies that a task is in. Cancelled ones are left out, so it can clean up."""
     return [each.body for each in _inside.get(task, ()) if not each.is_cancelled]
 
 
 class TaskBody:
-    """A body that runs in a task of this loop, while one of the thread waits for its end."""
+    """A body that runs in an asyncio task while a Trio task waits for its end."""
 
     def __init__(self, thread: TrioThread, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.thread = thread
         self._task: asyncio.Task[Any] | None = None
-        """The task that it runs in, from its beginning until one of them ends."""
+        """The task that runs the body; None before the start and after either has ended."""
         self._handles: list[ref[Any]] = []
-        """What the program has of a block, by which another task may go on with it."""
+        """The program's references to the block, through which another task may continue it."""
         self._loop = loop
-        """That of the task; None before anybody waits for it to begin."""
+        """The task's loop; None until a task waits for the body to begin."""
         self._requests = 0
         self.is_cancelled = False
-        """Whether its task was cancelled, as it had to end."""
+        """Whether the task was cancelled because the body had to end."""
 
     @cached_property
     def body(self) -> Body:
-        """What the thread knows of it; made at its first use, for each of both keeps the other."""
+        """The Trio thread's side of this body. Made lazily, because the two form a cycle."""
         return Body(self.thread, self._on_over, self._line, self._is_gone)
 
     def begin(self, value: Any) -> Any:
-        """Begin with what the thread has for it; return that as it is here."""
+        """Begin the body; return `value` wrapped for asyncio."""
         self.body.begin(value)
         self._task, self._loop = asyncio.current_task(), asyncio.get_running_loop()
         self._requests = _requests()
         _inside[self._task] = (*_inside.get(self._task, ()), self)
         note_parent(self._task)
         if self.body.is_over:
-            self._cancel()  # when it had to end there was no task yet
+            self._cancel()  # the interruption came before there was a task
         return ASYNCIO.wrap(value, self.thread)
 
     def end(self, outcome: Outcome[Any]) -> None:
-        """End, perhaps as it had to."""
+        """Report the body's outcome to the Trio thread."""
         task = self._leave_task()
-        # As asyncio.timeout has it: who else wants to cancel the task is not passed over.
+        # As in asyncio.timeout: a cancellation by other code still propagates.
         is_ours = task is not None and self.is_cancelled and task.uncancel() <= self._requests
         if is_ours and isinstance(getattr(outcome, "error", None), asyncio.CancelledError):
             outcome = Error(Abandoned())
         self.body.end(outcome)
 
     async def run(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
-        """Run a function as the body, one for asyncio or one that does not wait."""
+        """Run a plain or async function as the body."""
 
         async def call() -> Any:
             result = function(*self.begin(arguments))
@@ -221,7 +220,7 @@ class TaskBody:
             self.end(await acapture(call))
 
     def outlive_task(self, *handles: object) -> None:
-        """Go on after the end of the task, for as long as the program has one of these."""
+        """Keep the body alive after its task has ended, while the program has one of `handles`."""
         assert self._task is not None
         self._handles = [ref(each) for each in handles]
         self._task.add_done_callback(self._is_left_by)
@@ -235,7 +234,7 @@ class TaskBody:
         return task
 
     def _is_left_by(self, task: asyncio.Task[Any]) -> None:
-        """Hear that the task has ended, and the body has not. That of a fixture does, too."""
+        """Handle a task that ends before the body does, as a fixture's task does."""
         self._leave_task()
         function = getattr(task.get_coro(), "__name__", "")
         if self.body.holds and function in ("__aenter__", "enter_async_context"):
@@ -274,9 +273,9 @@ class TaskBody:
 
 
 class TaskScope(Enterable):
-    """A block: entered and left here, and in the clients' thread all the while.
+    """A block that an asyncio task enters and leaves, and that a Trio task keeps open.
 
-    The thread does not refer to it, so its body can tell whether the program still does.
+    The Trio thread has no reference to the scope, so the body can tell whether the program has one.
     """
 
     def __init__(
@@ -298,7 +297,7 @@ class TaskScope(Enterable):
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
         if (lost := loss_in(value, self._thread)) is not None:
-            inside.body.end(Error(Abandoned()))  # no body has run, so nothing of it is done
+            inside.body.end(Error(Abandoned()))  # no body has run: the block must not commit
             await self._ended.end(_requests(), self._hurry)
             raise lost
         wrapped = inside.begin(value)
@@ -323,10 +322,10 @@ class TaskScope(Enterable):
                 self._ended.put(self._block.life.outcome)
         self._inside.end(Value(None) if error is None else Error(error))
         outcome = await self._ended.end(self._requests, self._hurry)
-        if isinstance(outcome, Error) and not is_own(outcome, error):
+        if isinstance(outcome, Error) and not is_body_error(outcome, error):
             raise outcome.error
         if error is not None:
-            error.__traceback__ = trace  # without its way through the thread
+            error.__traceback__ = trace  # omit the frames of the Trio thread
         return isinstance(outcome, Value)
 
     def _hurry(self) -> None:
@@ -334,26 +333,16 @@ class TaskScope(Enterable):
 
 
 class Asyncio(Flavour):
-    """A call is a coroutine."""
+    """The flavour in which a call is a coroutine."""
 
-    def call(
-        self,
-        remote: Remote,
-        function: Callable[[], Awaitable[Any]],
-        make: Callable[..., Errand] = Errand,
-    ) -> Any:
-        """Run it in the thread, and return what it returns."""
+    def call(self, remote: Remote, function: Work, make: Callable[..., Errand] = Errand) -> Any:
+        """Return a coroutine that runs the function in the Trio thread."""
         coroutine: Any = self._call_there(remote, function, make)
-        # So Python calls it where nobody awaits it, or asks for its outcome.
+        # Python shows this name in its "never awaited" warnings.
         coroutine.__qualname__ = getattr(function, "func", function).__qualname__
         return coroutine
 
-    async def _call_there(
-        self,
-        remote: Remote,
-        function: Callable[[], Awaitable[Any]],
-        make: Callable[..., Errand],
-    ) -> Any:
+    async def _call_there(self, remote: Remote, function: Work, make: Callable[..., Errand]) -> Any:
         await _pause_at_exit()
         thread, answers, task = remote._thread, Answers(), asyncio.current_task()  # noqa: SLF001
         errand = make(thread, function, answers.put, TaskAsker(task), _bodies(task))
@@ -361,18 +350,8 @@ class Asyncio(Flavour):
         refuse = partial(take_back, thread, function)
         return self.wrap(await _wait(answers, errand.cancel, answers, refuse), thread)
 
-    def block(
-        self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
-    ) -> TaskScope:
-        """Return a context manager that is entered and left in the thread."""
-        return TaskScope(thread, enter)
-
-    def inside(self, thread: TrioThread) -> TaskBody:
-        """Return a body that runs here."""
-        return TaskBody(thread)
-
     def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return what runs a coroutine in this loop, and waits for it in the thread."""
+        """Wrap a function so that a worker thread can run it in this loop and wait for it."""
         loop = asyncio.get_running_loop()
 
         def call(*arguments: Any) -> Any:
@@ -381,15 +360,11 @@ class Asyncio(Flavour):
                 return made
 
             async def wait() -> Any:
-                return await made  # which may be no coroutine, as a request of aiohttp
+                return await made  # any awaitable, such as a request of aiohttp
 
             return asyncio.run_coroutine_threadsafe(wait(), loop).result()
 
         return call
 
-    def name(self, name: str) -> str:
-        """Return the same name: both protocols are Python's."""
-        return name
 
-
-ASYNCIO = Asyncio()
+ASYNCIO = Asyncio(TaskScope, TaskBody)

@@ -4,9 +4,9 @@
         with zk.lock("/locks/nightly") as held:
             work(held.token)
 
-All clients of a process live in one thread of their own. A body cannot be cancelled here. When its
-lock is lost, what it waits for in this library ends at once, its next use of the library raises
-LockLost, and `held.on_lost(function)` has a function called at once in another thread.
+All clients of a process run in one background thread. A thread's body cannot be cancelled. When its
+lock is lost, its current and later calls of this library raise LockLost, and
+`held.on_lost(function)` calls the function at once in another thread.
 """
 
 from contextlib import AbstractAsyncContextManager
@@ -36,20 +36,20 @@ stubs.refresh()
 @wraps(client.connect)
 def connect(*arguments: Any, **settings: Any) -> ThreadScope:
     """Keep a session while a block runs: see `client.connect`."""
-    return THREADS.block(trio_thread(), partial(client.connect, *arguments, **settings))
+    return ThreadScope(trio_thread(), partial(client.connect, *arguments, **settings))
 
 
 def entered(manager: AbstractAsyncContextManager[Any]) -> ThreadScope:
-    """Enter in the thread what was made for Trio, as the test kit.
+    """Enter a Trio context manager, such as the test kit, from a thread.
 
     with client.blocking.entered(testing.ensemble()) as servers, servers.connect() as zk:
         zk.create("/a")
     """
-    return THREADS.block(trio_thread(), lambda: manager)
+    return ThreadScope(trio_thread(), lambda: manager)
 
 
 def __getattr__(name: str) -> Any:
-    """Return what the client for Trio has by that name: a class that waits as it is here."""
+    """Return the Trio client's object of that name, or the blocking version of its class."""
     if name not in client.__all__ and name not in _ELSEWHERE:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     found = getattr(import_module(_ELSEWHERE.get(name, client.__name__)), name)

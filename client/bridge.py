@@ -1,15 +1,14 @@
-"""One thread that runs Trio, where all clients live of a program that is not written with it.
+"""The Trio thread, which runs all clients of a program that uses threads or asyncio.
 
-1. An object that was made there stays there. Others send functions into the thread.
-2. Who enters a context manager of Trio leaves it. So a block is one task from its first line to its
-   last, and waits there while the body runs elsewhere.
-3. Who stops waiting cancels what was waited for, and waits until that has cleaned up: nothing is
-   left behind at the servers.
-4. What was lost is given back after the body has ended, as in Trio: nobody is let in beside it.
-5. Who is told that it holds something may run much later, as a loop that is busy. Where it is lost
-   by then, no body begins. One whose loop was closed can never go on: it has ended.
-6. A fork has no threads but the one that forked. It gets one of its own at first use, and what was
-   made before belongs to the other process.
+1. An object that was made in the Trio thread stays there. Callers send functions to it.
+2. A Trio context manager must end in the task that entered it. So one task keeps each block open,
+   and waits while the body runs in the caller.
+3. A caller that stops waiting cancels the task and waits for its cleanup, so nothing stays on the
+   servers.
+4. A lost hold is released only after its body has ended, as in Trio: no other holder enters early.
+5. A caller may wake long after it got a hold, as in a busy loop. If the hold is lost by then, the
+   body does not begin. A body whose loop was closed counts as ended.
+6. A fork starts its own Trio thread at first use. Older objects belong to the parent.
 """
 
 import os
@@ -28,9 +27,8 @@ from outcome import Error, Outcome, Value, capture
 
 from coord.client import Answer, Held, Lease, standstill
 from coord.client.askers import ASKER, Asker
-from coord.client.ending import PROCESS, THREAD_NAME
+from coord.client.ending import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
 from coord.client.errors import ClientClosed, ForeignUse, LockLost
-from coord.client.forks import FORGETTERS, notice_fork
 from coord.client.logs import LibraryLog
 from coord.client.watches import Iteration
 from coord.clock import steady_trio
@@ -39,24 +37,24 @@ from coord.frozen import define, frozen
 Result = TypeVar("Result")
 
 Tell = Callable[["Outcome[Any] | Visit"], object]
-"""Takes an outcome from the thread to who waits for it, and before that perhaps visits."""
+"""Passes visits, and then the outcome, from the Trio thread to the caller."""
 
 _log = LibraryLog("bridge")
 
 HOME: ContextVar[Tell] = ContextVar("HOME")
-"""Where this task's outcome goes."""
+"""Sends a visit to the caller of this task."""
 
 
 LOOK_SECONDS = 5.0
-"""How often to look whether a body can still run at all."""
+"""The interval of the check whether a body's loop was closed."""
 
 
 class Abandoned(BaseException):
-    """Cancelled before it was done; its arguments say what it waited for, where that is known."""
+    """The outcome of a cancelled errand. Its arguments say what the errand waited for."""
 
 
 def is_abandoned(outcome: Outcome[Any]) -> bool:
-    """Whether it was cancelled before it was done."""
+    """Whether the outcome is that of a cancelled errand."""
     return isinstance(outcome, Error) and isinstance(outcome.error, Abandoned)
 
 
@@ -68,7 +66,7 @@ def awaited_by(outcome: Outcome[Any]) -> tuple[str, ...]:
 def refuse_green(module: str) -> None:
     """Raise RuntimeError where gevent or eventlet has patched `thread` or `select`.
 
-    Trio cannot run then, and a greenlet that waited for the clients would stop all others.
+    Trio cannot run there, and a greenlet that waited for a client would block all others.
     """
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched(module.replace("thread", "threading")):
@@ -109,7 +107,7 @@ class TrioThread:
         def run() -> None:
             try:
                 trio.run(live)
-            except BaseException as error:  # as without a free file descriptor
+            except BaseException as error:  # for example, no free file descriptor
                 if is_running:
                     raise
                 error.add_note("the clients need a thread that runs Trio")
@@ -123,17 +121,17 @@ class TrioThread:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether it ran in the process that this one is a fork of, or has ended with its own."""
+        """Whether the thread is gone: this process is a fork, or Python is finalizing."""
         return os.getpid() != self._process or sys.is_finalizing()
 
     @property
     def is_current(self) -> bool:
-        """Whether it is the one that asks, where nothing may wait for it."""
+        """Whether the caller runs in this thread, and so must not wait for it."""
         return threading.get_ident() == self._ident
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
-        """Have a synchronous function called in the thread."""
-        if sys.is_finalizing():  # as in a finalizer: who waits would wait for ever
+        """Schedule a synchronous function in the thread."""
+        if sys.is_finalizing():  # the thread is stopped: a finalizer would wait for ever
             raise ClientClosed("the process has ended, and with it all clients")
         if self.is_foreign:
             raise ForeignUse("this is a fork of the process that connected: connect anew in it")
@@ -147,11 +145,11 @@ class TrioThread:
             raise
 
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
-        """Start a task, in the context of who asks, so that what traces requests sees its own."""
+        """Start a task in the caller's context, so that tracing sees the caller's span."""
         self.soon(context.run, self._nursery.start_soon, function)
 
     def later(self, seconds: float, function: Callable[[], object]) -> None:
-        """Have a synchronous function called in the thread after so many seconds of its clock."""
+        """Schedule a synchronous function in the thread after a delay on Trio's clock."""
 
         async def call() -> None:
             await trio.sleep(seconds)
@@ -159,14 +157,14 @@ class TrioThread:
 
         self.spawn(call, Context())
 
-    def demand_another(self) -> None:
-        """Raise RuntimeError where the caller must not wait: in this thread, or a green one."""
+    def check_caller(self) -> None:
+        """Raise RuntimeError if the caller must not wait: it is this thread, or a greenlet."""
         refuse_green("thread")
         if self.is_current:
-            raise RuntimeError("what the clients call in their own thread would wait for itself")
+            raise RuntimeError("this call runs in the clients' thread, so it would wait for itself")
 
     def ask(self, function: Callable[[], Result]) -> Result:
-        """Return what a synchronous function returns in the thread: it takes no time there."""
+        """Run a quick synchronous function in the thread, and return its result."""
         if self.is_current:
             return function()
         answer: SimpleQueue[Outcome[Result]] = SimpleQueue()
@@ -174,10 +172,10 @@ class TrioThread:
         return answer.get().unwrap()
 
 
-def is_own(outcome: Outcome[Any], error: BaseException | None) -> bool:
-    """Whether a block ends with what its body raised, or with what Python made of it there.
+def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
+    """Whether the block's error is the one that its body raised.
 
-    A coroutine cannot raise StopIteration: RuntimeError comes out of it instead.
+    A coroutine turns StopIteration into RuntimeError, which counts as the same error.
     """
     ended = outcome.error if isinstance(outcome, Error) else None
     if isinstance(error, StopIteration) and isinstance(ended, RuntimeError):
@@ -186,19 +184,19 @@ def is_own(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
-    """Let an iteration give again what came when nobody waited any longer: no change is missed."""
+    """Return an item to its iteration if the caller gave up, so that no change is missed."""
     if function.func is Iteration.__anext__ and isinstance(outcome, Value):
         thread.soon(function.args[0].take_back, outcome.value)
 
 
 def holds_in(value: Any) -> list[Held | Lease]:
-    """Return the holds in what a body gets."""
+    """Return the holds in the value of a block."""
     values = value if isinstance(value, tuple) else (value,)
     return [each for each in values if isinstance(each, Held | Lease)]
 
 
 def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
-    """Return the error of a hold that is lost, if there is one in what a body gets."""
+    """Return the error of the first lost hold in the value of a block, if any."""
     for each in holds_in(value):
         if thread.ask(each.seconds_left) <= 0:
             return LockLost(each.path, each.token, each.lost or "its proof is too old")
@@ -210,7 +208,7 @@ _thread: TrioThread | None = None
 
 
 def trio_thread() -> TrioThread:
-    """Return the thread of this process."""
+    """Return the Trio thread of this process; start it if needed."""
     global _thread
     notice_fork()
     if _thread is None:
@@ -230,47 +228,47 @@ FORGETTERS.append(_forget)
 
 @define(eq=False)
 class Body:
-    """What runs elsewhere while a task of the thread waits for its end."""
+    """The Trio thread's side of a body that runs in another thread or in an asyncio task."""
 
     thread: TrioThread
     _on_over: Callable[[], object]
-    """Called in the thread when it has to end, as its lock is lost."""
+    """Called in the Trio thread when the body has to end, as after a lost lock."""
     _line: Callable[[], str | None] = lambda: None
-    """Where it waits, if its thread does not tell, as that of a loop."""
+    """Finds the line at which an asyncio body waits, which its thread does not show."""
     _is_gone: Callable[[], bool] = lambda: False
-    """Whether it will never go on, as its loop was closed. Then it has ended."""
+    """Whether the body's loop was closed. The body then counts as ended."""
     is_over: bool = attrs.field(default=False, init=False)
-    """Whether it has to end."""
+    """Whether the body has to end."""
     runs_in: int = attrs.field(default=0, init=False)
-    """The thread where it runs, or its loop."""
+    """The id of the thread that runs the body or its loop."""
     holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
-    """Those that it has begun with."""
+    """The holds that the body began with."""
     _waits_for: "set[Errand]" = attrs.field(factory=set, init=False)
     _end: Outcome[Any] | None = attrs.field(default=None, init=False)
     _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
 
     @property
     def has_ended(self) -> bool:
-        """Whether it has told how it ended."""
+        """Whether the body has reported its outcome."""
         return self._end is not None
 
     def begin(self, value: Any) -> None:
-        """Begin in the calling thread, with what it gets."""
+        """Record that the body begins in the calling thread with this value."""
         self.runs_in, self.holds = threading.get_ident(), holds_in(value)
         for each in self.holds:
             PROCESS.runs_in[each] = threading.current_thread()
 
     def end(self, outcome: Outcome[Any]) -> None:
-        """Tell how it ended, once; Abandoned when it did as it had to. More calls do no harm."""
+        """Report the outcome, Abandoned if the body was interrupted. Only the first call counts."""
         if self._end is None:
             self._end = outcome
         self.thread.soon(self._ended.set)
 
     async def run(self) -> Any:
-        """Wait for the end, and end so."""
+        """Wait for the body to end; return its result or raise its error."""
         try:
             await self._until_ended()
-        except trio.Cancelled:  # it may run to its end all the same
+        except trio.Cancelled:  # the body may still run to its end
             if not self._ended.is_set():
                 self._interrupt()
             with trio.CancelScope(shield=True):
@@ -282,7 +280,7 @@ class Body:
                     and (line := standstill.line_of(self.runs_in) or self._line())
                 ):
                     _log.warning(
-                        "what a body holds is lost, but the body goes on, at %s:"
+                        "a hold is lost, but its body goes on, at %s:"
                         " call held.check() before each side effect there",
                         line,
                     )
@@ -300,13 +298,13 @@ class Body:
                 await self._ended.wait()
 
     def wait_for(self, errand: "Errand") -> None:
-        """Cancel something when this has to end, for it waits for that; at once if it has to."""
+        """Register an errand to cancel when the body has to end; cancel it now if that is so."""
         self._waits_for.add(errand)
         if self.is_over:
             errand.stop()
 
-    def got(self, errand: "Errand") -> None:
-        """Leave alone what it waits for no longer."""
+    def stop_waiting_for(self, errand: "Errand") -> None:
+        """Unregister an errand."""
         self._waits_for.discard(errand)
 
     def _interrupt(self) -> None:
@@ -318,63 +316,62 @@ class Body:
 
 @frozen
 class Visit:
-    """A function of the program that shall run where somebody waits for the thread."""
+    """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
     run: Callable[[], Any]
-    """Runs it, as a body."""
+    """Runs the callback as a body."""
     _body: Body
 
     def refuse(self) -> None:
-        """Do not run it, for nobody waits any longer."""
+        """Skip the callback, because the caller has given up."""
         self._body.end(Error(Abandoned()))
 
 
 @define(eq=False)
 class Errand:
-    """One function that runs in the thread as a task, for somebody who waits elsewhere."""
+    """A function that runs as a task of the Trio thread, for a caller that waits elsewhere."""
 
     thread: TrioThread
     _function: Callable[[], Awaitable[Any]]
     _tell: Tell
-    """Hears of the outcome when everything has been cleaned up."""
+    """Gets the outcome after the cleanup."""
     _asker: Asker
-    """Who waits: a thread, or a task of another kind."""
+    """The waiting thread or asyncio task."""
     _within: Sequence[Body] = ()
-    """The bodies that wait for it: it ends with them."""
+    """The caller's bodies. If one has to end, the errand is cancelled."""
     _context: Context = attrs.field(factory=copy_context, init=False)
     _scope: trio.CancelScope | None = attrs.field(default=None, init=False)
-    """That of its task."""
     _is_cancelled: bool = attrs.field(default=False, init=False)
     _visit: Visit | None = attrs.field(default=None, init=False)
-    """What it asked for last."""
+    """The last visit that was sent to the caller."""
     outcome: Outcome[Any] | None = attrs.field(default=None, init=False)
-    """How it ended: who is interrupted may have been told, and not know it."""
+    """Kept here too, because an interrupted caller may have dropped the outcome that it got."""
 
     def start(self) -> None:
-        """Begin."""
-        self.thread.demand_another()
+        """Start the task."""
+        self.thread.check_caller()
         self.thread.spawn(self._run, self._context)
 
     def cancel(self) -> None:
-        """End it soon, if it has not ended: Abandoned."""
+        """Cancel the errand from any thread. Unless it has ended, its outcome is Abandoned."""
         self.thread.soon(self.stop)
 
     def give_up(self) -> None:
-        """Cancel it for who waits no longer, and runs nothing for it any more."""
+        """Cancel the errand and refuse its pending visit."""
         if self._visit is not None:
             self._visit.refuse()
         self.cancel()
 
     def stop(self) -> None:
-        """Cancel it, in the thread. What has not begun sends nothing."""
+        """Cancel the errand from the Trio thread. If it has not begun, it sends nothing."""
         self._is_cancelled = True
         if self._scope is not None:
             self._scope.cancel()
 
     def detach(self) -> None:
-        """Let it go on when those end that have waited for it."""
+        """Keep running even if the caller's bodies have to end."""
         for body in self._within:
-            body.got(self)
+            body.stop_waiting_for(self)
 
     def _attach(self) -> None:
         for body in self._within:
@@ -411,17 +408,17 @@ class Errand:
 
 @define(eq=False)
 class ReadErrand(Errand):
-    """One that is a single read: sent without a task, if nothing stands in the way."""
+    """An errand that is a single read. It needs no task if the connection has room."""
 
     _answer: Answer[Any] = attrs.field(kw_only=True)
-    """The same, to be sent."""
+    """The read as a request."""
     _post: Callable[[Answer[Any]], bool] = attrs.field(kw_only=True)
-    """Sends it, if it can."""
+    """Sends the request if it can; returns whether it did."""
     _is_posted: bool = attrs.field(default=False, init=False)
 
     def start(self) -> None:
-        """Begin."""
-        self.thread.demand_another()
+        """Send the read from the Trio thread."""
+        self.thread.check_caller()
         self.thread.soon(self._begin)
 
     def _begin(self) -> None:
@@ -438,13 +435,13 @@ class ReadErrand(Errand):
 
     def _settled(self) -> None:
         self._is_posted = False
-        if self._answer.error is None or self._answer.is_lost:  # it is repeated
+        if self._answer.error is None or self._answer.is_lost:  # a task repeats the read
             self.thread.spawn(self._run, self._context)
         else:
             self._end(capture(self._answer.result))
 
     def stop(self) -> None:
-        """Cancel it, in the thread."""
+        """Cancel the read from the Trio thread."""
         super().stop()
         if self._is_posted:
             self._answer.when_settled(None)
@@ -452,7 +449,7 @@ class ReadErrand(Errand):
 
 
 class Block:
-    """A context manager that is entered and left in one task, while its body runs elsewhere."""
+    """A context manager that one Trio task enters and leaves while the body runs elsewhere."""
 
     def __init__(
         self,
@@ -462,22 +459,23 @@ class Block:
         asker: Asker,
         within: Sequence[Body] = (),
     ) -> None:
-        """Two hear of it: of what the body gets, or why there is no body; and of the end."""
+        """`tells[0]` gets the block's value or the failure to enter; `tells[1]` gets the end."""
         self._body = body
         self._enter = enter
         self._tell_entered, self._tell_ended = tells
         self._is_entered = False
         self.life = Errand(body.thread, self._live, self._end, asker, within)
-        """Enters, and leaves; who cancels it once the body has ended hurries it."""
+        """Enters and leaves the block. Cancelling it after the body has ended cuts the exit
+        short."""
 
     def give_up(self) -> None:
-        """Enter no longer; what was acquired meanwhile is given back."""
+        """Stop entering, and release whatever was acquired."""
         self._body.end(Error(Abandoned()))
         self.life.cancel()
 
     async def _live(self) -> None:
         async with self._enter() as value:
-            self.life.detach()  # from here on the body says when it ends
+            self.life.detach()  # from here on the body decides when the block ends
             self._is_entered = True
             self._tell_entered(Value(value))
             await self._body.run()

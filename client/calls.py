@@ -1,7 +1,7 @@
-"""Single requests on full server paths, as everything above needs them.
+"""Single requests on full server paths.
 
-Reads whose reply was lost are repeated here: that is always right. For writes it is not, so
-`ReplyLost` goes on to whoever knows what the write means.
+A read whose reply was lost is repeated here, which is always safe. A write raises `ReplyLost`
+instead, for the caller that knows what the write means.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -43,17 +43,17 @@ from coord.wire.requests import (
 Result = TypeVar("Result")
 
 PAUSE_SECONDS = 0.5
-"""How long to wait with the next attempt at a server that can do nothing now, and says so."""
+"""The pause before a retry at a server that is throttling or read-only."""
 
 OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
-"""Everybody may do everything: what a znode gets that is created without an ACL.
+"""The default ACL of a new znode: everybody may do everything.
 
     await zk.create("/jobs/8", b"resize 8", acl=OPEN_ACL)
 """
 
 
 def acls_of(acl: Sequence[Acl] | None) -> tuple[Acl, ...]:
-    """Return an ACL as requests have it; None: everybody may do everything."""
+    """Return an ACL as a tuple; None means OPEN_ACL."""
     if isinstance(acl, Acl):
         raise ValueError("acl must be a list of client.Acl, as client.OPEN_ACL")  # noqa: TRY004
     return OPEN_ACL if acl is None else tuple(acl)
@@ -61,28 +61,25 @@ def acls_of(acl: Sequence[Acl] | None) -> tuple[Acl, ...]:
 
 @frozen
 class Calls:
-    """The requests of one client, below its chroot and its retries."""
+    """The requests of one client. Paths include the chroot."""
 
     loop: SessionLoop
-    """Owns the connection."""
     watches: WatchRegistry
-    """Is told of what is watched."""
-
     waits: bool = True
-    """Whether requests wait for a connection; else they raise Away when there is none."""
+    """Whether a request waits for a connection, instead of raising Away."""
 
     def user_path(self, full: str) -> str:
-        """Return a path at the servers as the user of this client calls it: for errors."""
+        """Return a server path without the chroot, for errors."""
         return self.loop.user_path(full)
 
     @property
     def plain(self) -> "Calls":
-        """The same requests free of what a hold demands: see `PinnedCalls`."""
+        """The same requests without the guard of a hold: see `PinnedCalls`."""
         return self
 
     def listen(self, listener: EventListener) -> None:
-        """Register somebody who wants each event, once those who have left are forgotten."""
-        with suppress(ClientClosed, RuntimeError):  # who may not use the client hears so later
+        """Register a listener, after removing the listeners that have left."""
+        with suppress(ClientClosed, RuntimeError):  # the first request raises these again
             self.loop.check_use()
             self.loop.tidy()
         self.watches.listen(listener)
@@ -94,10 +91,7 @@ class Calls:
         session: Session | None = None,
         decode: Decode | None = None,
     ) -> Any:
-        """Send a request that changes nothing, until it is answered; return what it says.
-
-        `decode` makes that of the reply; None: it is the record which answers the request.
-        """
+        """Send a read until it is answered; return its reply, decoded by `decode` if given."""
         while True:
             try:
                 return await self.loop.call(
@@ -116,7 +110,7 @@ class Calls:
         session: Session | None = None,
         decode: Decode | None = None,
     ) -> Any:
-        """Send a request once. Raise ReplyLost when nobody knows what became of it."""
+        """Send a request once. Raise ReplyLost if the connection breaks before the reply."""
         try:
             return await self.loop.call(opcode, request, session, decode=decode, waits=self.waits)
         except trio.Cancelled as cancelled:
@@ -128,7 +122,7 @@ class Calls:
         note_wait(cancelled, reply_to(opcode, path), self.loop)
 
     def waiting_for(self, what: str, path: str) -> AbstractContextManager[None]:
-        """Note in a cancellation of a block what it waited for, as "the lock" and its full path."""
+        """If the block is cancelled, note what it waited for, such as "the lock" and its path."""
         return waiting_for(f"{what} {self.user_path(path)}", self.loop)
 
     async def exchange_all(self, requests: Sequence[Pending]) -> None:
@@ -137,7 +131,7 @@ class Calls:
             await self.loop.exchange_all(requests, waits=self.waits)
 
     async def sync(self, session: Session | None = None) -> None:
-        """Wait until the server has all that was written before."""
+        """Wait until the server has applied all earlier writes."""
         await self.read(OpCode.SYNC, SyncRequest("/"), session)
 
     async def exists(
@@ -199,7 +193,8 @@ class Calls:
         self, path: str, acl: tuple[Acl, ...] = OPEN_ACL, *, container: bool = False
     ) -> None:
         """Create a znode and its ancestors where they are missing."""
-        ends = [len(path)] if path != "/" else []  # of what is missing, the topmost last
+        # the lengths of the missing paths, the topmost last
+        ends = [len(path)] if path != "/" else []
         while ends:
             try:
                 await self._ensure_one(
@@ -239,10 +234,7 @@ class Calls:
 
 
 async def once_permitted(work: Callable[[], Awaitable[Result]]) -> Result:
-    """Return what comes out of some requests, which are made again where a server refuses for now.
-
-    So does one that is too busy, or has lost its ensemble and answers reads alone.
-    """
+    """Run `work`, and retry while the server is throttling or read-only."""
     while True:
         try:
             return await work()
@@ -251,13 +243,13 @@ async def once_permitted(work: Callable[[], Awaitable[Result]]) -> Result:
 
 
 def ms_of_ttl(ttl: float) -> int:
-    """Return a time to live as requests have it; raise ValueError for what is no number."""
+    """Return a time to live in milliseconds; raise ValueError unless it is a number."""
     refuse_no_number("ttl", ttl)
     return round(ttl * 1000)
 
 
 def create_flag(*, ephemeral: bool, sequence: bool, container: bool, ttl: bool) -> CreateFlag:
-    """Return the mode of a new znode. Raise ValueError for one that there is not."""
+    """Return the mode of a new znode; raise ValueError for an impossible combination."""
     refuse_odd_flags(ephemeral=ephemeral, sequence=sequence, container=container)
     ephemeral, sequence, container = bool(ephemeral), bool(sequence), bool(container)
     if ephemeral + container + ttl > 1:

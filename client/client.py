@@ -1,10 +1,6 @@
-"""The client: a session, and all that can be done with it.
-
-`connect` begins one; see `client.recipes` for how locks and the like work.
-"""
+"""`connect`, and the `Client` that it yields. `client.recipes` explains locks and other recipes."""
 
 import math
-import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
@@ -74,9 +70,10 @@ from coord.client.servers import open_any
 from coord.client.session import Clock, ExportedSession, Prove, Session
 from coord.client.session_loop import ConnectSettings, SessionLoop
 from coord.client.typed import JSON, Codec, ConfigWatch, Typed
-from coord.client.waiting import patiently, waiting_for
+from coord.client.waiting import waiting_for, with_wait_limit
 from coord.client.watch_registry import WatchRegistry
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
+from coord.client.znodes import new_marker
 from coord.clock import boottime, steady_trio
 
 T = TypeVar("T")
@@ -90,26 +87,25 @@ class Client(Operations):
             path = await zk.create("/jobs/job-", b"resize 7", sequence=True)
             print(path, await zk.get(path))
 
-    Any call may raise NoAuth, and ValueError for an argument that cannot be. A write may raise
-    QuotaExceeded; NoChildrenForEphemerals, where an ancestor is ephemeral; NotReadOnly, while
-    `state` is READ_ONLY; and OutcomeUnknown, when its reply was lost. After the end all raise
-    ClientClosed, in a fork ForeignUse, and with when_away="fail", without a connection, Away.
+    Any call may raise NoAuth, and ValueError for an invalid argument. A write may raise
+    QuotaExceeded, NoChildrenForEphemerals (an ancestor is ephemeral), NotReadOnly (`state` is
+    READ_ONLY) or OutcomeUnknown (its reply was lost). Calls raise ClientClosed after the block,
+    ForeignUse in a fork, and Away if there is no connection and when_away="fail".
 
-    Recipes, from `lock` on, wait while there is no connection, for as long as the caller's cancel
-    scope permits, and leave nothing behind when they are cancelled. They create their path, and its
-    ancestors, where they are missing.
+    Recipes (`lock` and the methods after it) wait for a connection until the caller's cancel scope
+    ends. A cancelled recipe leaves nothing on the servers. Recipes create their path and its
+    ancestors if these are missing.
 
-    What can be held, as a lock, is an async context manager. Acquiring waits in a fair queue;
-    without `wait` it looks first, and raises trio.WouldBlock instead of waiting; with `wait=3`
-    after 3 s. When the hold can no longer be proved, the body is cancelled and LockLost raised.
-    A task that asks for what it holds already gets a RuntimeError instead of waiting for itself.
-    The arguments that all share:
+    A hold, such as a lock, is an async context manager that waits in a fair queue. With
+    `wait=False` it raises trio.WouldBlock instead of waiting, and with `wait=3` after 3 s. When the
+    client can no longer prove the hold, it cancels the body and raises LockLost. A task that asks
+    for a hold which it already has gets RuntimeError. All holds take these arguments:
 
-    data: tells others who holds it.
-    layout: how its znode is named. In our own layout it contends with kazoo's and Curator's, too,
-        and go-zookeeper's Lock fails beside it; in another one with that library's alone; "zk" is
-        go-zookeeper. ValueError where that one has no such recipe.
-    prove: which replies prove the hold, if not those that `connect` was told.
+    data: tells others who the holder is.
+    layout: how the contender's znode is named. The default contends with kazoo and Curator too, and
+        makes go-zookeeper's Lock fail. Any other layout contends with that library alone; "zk" is
+        go-zookeeper. ValueError if that library has no such recipe.
+    prove: which replies prove the hold; overrides the setting of `connect`.
     """
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
@@ -121,11 +117,11 @@ class Client(Operations):
 
     @property
     def session(self) -> Session:
-        """The session: another object after this one has expired.
+        """The current session. After an expiry this is a new object.
 
             print(hex(zk.session.id), zk.session.timeout)
 
-        Raises Away when there has been none yet, as only read-only servers were found.
+        Raises Away if the client has found only read-only servers so far.
         """
         session = self._calls.loop.session
         if session is None:
@@ -138,16 +134,16 @@ class Client(Operations):
             exported = zk.export_session()
             print(exported.id, exported.timeout, exported.zxid, len(exported.password))
 
-        Its ephemeral znodes stay until it is resumed with `connect(..., session=exported)`, or has
-        expired. What is held is given back with its block as ever; what a process held when it was
-        killed, once the session is resumed and its timeout has passed. Two clients would take the
-        session from each other, so end this one's block first. Raises Away as `session` does.
+        The ephemeral znodes stay for `connect(..., session=exported)`, unless the session expires
+        first. Holds are released with their blocks, as always. The holds of a killed process are
+        released one session timeout after the session is resumed. End this client's block first:
+        two clients would take the session from each other. Raises Away as `session` does.
         """
         return self._calls.loop.export(self.session)
 
     @property
     def state(self) -> State:
-        """How the client stands to the servers: `if zk.state is State.READ_ONLY: ...`.
+        """The state of the connection and the session.
 
         if zk.state is not State.CONNECTED:
             print("what is read may be old, or waits")
@@ -156,11 +152,11 @@ class Client(Operations):
 
     @property
     def standing(self) -> ClientStanding:
-        """The state, for how long there has been a connection or none, and why there is none.
+        """The state, how long the client has been connected or away, and why it is away.
 
             print(zk.standing)  # as "away for 3.2 s: a:2181: Connection refused"
 
-        Whoever wants to hear of changes gives `connect` an instrument: see `Instrument.state`.
+        To hear of changes, give `connect` an instrument: see `Instrument.state`.
         """
         loop, state = self._calls.loop, self.state
         reasons = {State.AWAY: loop.why_away, State.EXPIRED: loop.why_away}
@@ -168,14 +164,14 @@ class Client(Operations):
         return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
 
     def pending(self) -> list[PendingRequest]:
-        """Return the requests that have no outcome yet: those sent in their order, then the others.
+        """Return the requests without an outcome: first the sent ones in order, then the others.
 
             with trio.move_on_after(5) as patience:
                 await zk.create("/jobs/8")
             if patience.cancelled_caught:
                 log.warning("still waiting for %s", [str(each) for each in zk.pending()])
 
-        What was cancelled after it was sent stays until its reply comes, for it may be carried out.
+        A request that was cancelled after sending stays listed until its reply: it may still run.
         """
         return [
             attrs.evolve(each, path=self._user_path(each.path))
@@ -208,20 +204,20 @@ class Client(Operations):
             async for tree in zk.watch_tree("/app"):
                 print(tree.zxid, dict(tree))
 
-        Each is all of the subtree as it was at one moment. Raises NoAuth for a root that this
-        client may not read; what it may not read below is left out.
+        Each `Tree` is the whole subtree at one moment. Raises NoAuth if this client may not read
+        the root. Unreadable znodes below the root are left out.
 
         path: the root of the subtree.
         """
         return TreeWatch(self._calls, self._full(path))
 
     def cache(self, path: str) -> AbstractAsyncContextManager[Cache]:
-        """Keep a subtree at hand while a block runs: a mapping of the paths below `path`.
+        """Keep a subtree in memory while a block runs, as a mapping of the paths below `path`.
 
             async with zk.cache("/services/web") as cache:
                 hosts = [cache[f"/{name}"].data for name in cache.children()]
 
-        The block begins when all has been read. Raises NoAuth as `watch_tree`.
+        The block begins when the whole subtree has been read. Raises NoAuth as `watch_tree` does.
         """
         return open_cache(self._calls, self._full(path), self._nursery)
 
@@ -234,11 +230,11 @@ class Client(Operations):
                 if isinstance(event, client.Event):
                     print(event.kind.name, event.path)
 
-        With `fill`, the Stats of the znodes are held, and what changed within a gap makes synthetic
-        events after `Resynced`. Raises Unimplemented with ZooKeeper before 3.6.
+        With `fill`, the client keeps each znode's Stat. After a gap, `Resynced` is then followed by
+        synthetic events for what changed. Raises Unimplemented with ZooKeeper before 3.6.
 
         path: the znode.
-        recursive: whether also those of all below it.
+        recursive: whether to include the events of all descendants.
         """
         refuse_odd_flags(recursive=recursive, fill=fill)
         events = FilledEvents if fill else Events
@@ -251,10 +247,10 @@ class Client(Operations):
                 if isinstance(settings, client.BadConfig):
                     log.warning("%s; going on as before", settings.problems)
 
-        Bad or missing data are a value that says all that is wrong and keeps the last good one.
+        Invalid or missing data yield a `BadConfig`, with all problems and the last good value.
 
         path: the znode.
-        codec: what the bytes are: JSON, if not another one.
+        codec: the format of the data; JSON by default.
         """
         return ConfigWatch(self._calls, self._full(path), path, cls, codec)
 
@@ -264,7 +260,7 @@ class Client(Operations):
             service = zk.typed("/services/web", Service)
             await service.update(lambda old: attrs.evolve(old, port=8080))
 
-        `codec` says what the bytes are: JSON of attrs classes and plain types, if not another one.
+        `codec` is the format of the data; by default JSON, for attrs classes and plain types.
 
         path: the znode.
         """
@@ -280,21 +276,21 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
-        """Hold a lock, alone.
+        """Hold an exclusive lock.
 
             async with zk.lock("/locks/nightly", b"host 7") as held:
                 await work(held.token)
 
         path: the lock.
         data: what others see of the holder.
-        layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        layout: which libraries it contends with: see `Client`.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(LOCKS, layout, "lock"), data, prove)
-        return patiently(wait, partial(hold, Held, path, queue))
+        return with_wait_limit(wait, partial(hold, Held, path, queue))
 
     def write_lock(
         self,
@@ -314,13 +310,13 @@ class Client(Operations):
 
         path: the lock.
         data: what others see of the holder.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return patiently(wait, partial(hold, Held, path, queue))
+        return with_wait_limit(wait, partial(hold, Held, path, queue))
 
     def read_lock(
         self,
@@ -331,24 +327,26 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[ReadHeld]:
-        """Hold a read/write lock together with others that read.
+        """Hold a read/write lock together with other readers.
 
             async with zk.read_lock("/locks/table") as held:
                 rows = await read_table()
                 async with held.upgrade():
                     await write_table(rows)
 
-        One that comes after somebody who waits to write waits for that one. See `ReadHeld.upgrade`.
+        A reader that arrives after a waiting writer waits for that writer. See `ReadHeld.upgrade`.
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
 
         path: the lock.
         data: what others see of the holder.
-        layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        layout: which libraries it contends with: see `Client`.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return patiently(wait, partial(hold, ReadHeld, path, attrs.evolve(queue, kind="read")))
+        return with_wait_limit(
+            wait, partial(hold, ReadHeld, path, attrs.evolve(queue, kind="read"))
+        )
 
     def lock_all(
         self,
@@ -364,13 +362,13 @@ class Client(Operations):
             async with zk.lock_all(["/accounts/7", "/accounts/3"]) as (three, seven):
                 await transfer(three.token, seven.token)
 
-        Everybody acquires them in the same order, so that nobody waits in a circle. ValueError
-        when a path is named twice.
+        All clients acquire in that order, so they cannot deadlock. Raises ValueError if a path is
+        named twice.
 
         data: what others see of the holder.
-        layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        layout: which libraries it contends with: see `Client`.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
@@ -380,7 +378,7 @@ class Client(Operations):
             raise ValueError("a lock is named twice")
         chosen = layout_of(LOCKS, layout, "lock")
         queues = [(path, self._queue(path, chosen, data, prove)) for path in sorted(paths)]
-        return patiently(wait, partial(hold_all, queues))
+        return with_wait_limit(wait, partial(hold_all, queues))
 
     def semaphore(
         self,
@@ -398,12 +396,11 @@ class Client(Operations):
                 await export()
 
         path: the semaphore.
-        limit: how many hold a permit at once, where that is not known yet. It is kept in the data
-            of the znode, and what stands there counts: `set_limit` changes it. ValueError when
-            there is none and None is given. In Curator's layout it is not kept: all must say the
-            same.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        limit: the number of permits. The znode's data store it, and a stored limit takes
+            precedence: change it with `set_limit`. None raises ValueError if no limit is stored.
+            Curator's layout stores none, so all clients must pass the same limit.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the permit is lost, and ValueError while kazoo or Curator has a
         semaphore on this path: `layout` must say so.
@@ -425,14 +422,14 @@ class Client(Operations):
             None if chosen.limit is None else chosen.limit.format(path=full),
             limit,
         )
-        return patiently(wait, partial(hold, Held, path, semaphore))
+        return with_wait_limit(wait, partial(hold, Held, path, semaphore))
 
     async def set_limit(self, path: str, limit: int) -> None:
-        """Change the limit of a semaphore, which counts at once for all that want a permit.
+        """Change the limit of a semaphore. The new limit applies at once to all contenders.
 
             await zk.set_limit("/limits/exports", 5)
 
-        When it is lowered, nobody loses a permit; none is given until enough have come back.
+        Lowering it revokes no permit. No new one is given until enough have been released.
 
         path: the semaphore.
         """
@@ -451,32 +448,32 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Term]:
-        """Lead.
+        """Wait to be elected, and lead while the block runs.
 
             async with zk.lead("/svc", b"host:80") as term:
                 await serve(term.token)
 
-        `data` is what those who `observe` get to see, until `term.update(data)` changes it;
-        `term.resign()` ends the term from within, and `term.resign_to(data)` in favour of another.
+        Observers see `data` until `term.update(data)` changes it. `term.resign()` ends the term
+        from inside the block; `term.resign_to(data)` also names the successor.
 
         path: the election.
-        layout: with whose locks it contends: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: after so many seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        layout: which libraries it contends with: see `Client`.
+        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
-        return patiently(wait, partial(hold, Term, path, queue))
+        return with_wait_limit(wait, partial(hold, Term, path, queue))
 
     def observe(self, path: str, *, layout: LayoutName = "coord") -> Observation:
-        """Iterate over who leads: `Leader`, or None while nobody does.
+        """Iterate over the leaders of an election: `Leader`, or None while there is none.
 
             async for leader in zk.observe("/svc"):
                 print("nobody" if leader is None else leader.data)
 
         path: the election.
-        layout: with whose locks it contends: see `Client`.
+        layout: which libraries it contends with: see `Client`.
         """
         chosen = layout_of(ELECTIONS, layout, "election")
         return Observation(self._queue(path, chosen, b"", None))
@@ -491,24 +488,24 @@ class Client(Operations):
         layout: LayoutName = "coord",
         prove: Prove | None = None,
     ) -> Result:
-        """Lead and call `work(term)`, again after each loss; return what it returns in the end.
+        """Lead and call `work(term)`, again after each loss; return the result of `work`.
 
             await zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
 
         path: the election.
         work: is cancelled when the leadership is lost, or when it has called `term.resign()`.
-        data: what those who `observe` see.
-        restart: how long to pause after an error of `work` before standing again; None: an error
-            ends it. The last error is raised when there are no more pauses.
-        layout: with whose locks it contends: see `Client`.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        data: what observers see.
+        restart: the pauses between an error of `work` and the next candidacy. With None, or when
+            the pauses are used up, the error is raised.
+        layout: which libraries it contends with: see `Client`.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
         """
         refuse_no_function("work", work)
         lead = partial(self.lead, path, data, layout=layout, prove=prove)
         return await run_leader(lead, work, restart)
 
     def fence(self, path: str) -> StoredFence:
-        """Keep the highest fencing token seen in a znode, which is created where it is missing.
+        """Keep the highest fencing token seen in a znode, which is created if it is missing.
 
             await zk.fence("/fences/printer").admit(token)
 
@@ -520,18 +517,18 @@ class Client(Operations):
         return StoredFence(self, path)
 
     async def describe_lock(self, path: str, *, layout: LayoutName = "coord") -> LockDescription:
-        """Return who holds a lock, shared or not, or leads, and who waits, first ones first.
+        """Return the holders and the waiters of a lock or an election, in queue order.
 
             lock = await zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
         path: the lock.
-        layout: with whose locks it contends: see `Client`.
+        layout: which libraries it contends with: see `Client`.
         """
         return await describe(self._queue(path, layout_of(SEEN, layout, "lock"), b"", None), path)
 
     def value(self, path: str) -> Value:
-        """Return bytes that many change, exactly once each.
+        """Return shared bytes. Each change is applied exactly once.
 
             cursor = zk.value("/jobs/cursor")
             await cursor.update(lambda data: data + b".")
@@ -541,7 +538,7 @@ class Client(Operations):
         return Value(self._calls, self._below_root(path), self._lines)
 
     def counter(self, path: str) -> Counter:
-        """Return a number that many count, exactly once each.
+        """Return a shared number. Each addition is applied exactly once.
 
             served = await zk.counter("/served").add(1)
 
@@ -555,7 +552,7 @@ class Client(Operations):
             async with zk.barrier("/migration").closed():
                 await migrate()
 
-        and wherever nobody shall go on meanwhile: `await zk.barrier("/migration").wait()`.
+        Others wait for it with `await zk.barrier("/migration").wait()`.
 
         path: the barrier.
         """
@@ -564,18 +561,18 @@ class Client(Operations):
     def double_barrier(
         self, path: str, count: int, *, prove: Prove | None = None
     ) -> AbstractAsyncContextManager[Round]:
-        """Begin together with others, and go on together when all have ended.
+        """Enter a block together with other clients, and leave it together.
 
             async with zk.double_barrier("/phases/1", 3) as together:
                 await work_on_part(together.number, together.count)
 
-        The block begins once `count` are there, and what follows it once all of their blocks have
-        ended. A body that raises leaves at once. When the session is lost inside, the body is
-        cancelled and LockLost raised; outside, it is waited for anew. Raises ValueError for a count
-        below 1 or above 1000, and while somebody waits there with kazoo's.
+        The block begins once `count` participants have arrived, and returns once all their bodies
+        have ended. A body that raises leaves at once. If the session is lost inside the block, the
+        body is cancelled and LockLost is raised; outside, the client waits again. Raises ValueError
+        for a count below 1 or above 1000, and while a kazoo client waits at this path.
 
         path: the barrier.
-        prove: which replies prove the hold, "sync" or "ping"; None: as `connect` was told.
+        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
         """
         refuse_fraction("count", count)
         return entered(DoubleBarrier(*self._shared(prove), self._below_root(path), count), path)
@@ -589,26 +586,26 @@ class Client(Operations):
         check: Callable[[], object] | None = None,
         check_seconds: float = CHECK_SECONDS,
     ) -> AbstractAsyncContextManager[Member]:
-        """Be a member of a group while a block runs, session after session.
+        """Be a member of a group while a block runs; register again after each lost session.
 
             async with zk.member("/workers", b"idle", name="host-7") as me:
                 await me.update(b"busy")
 
-        The block begins when the znode is there; one that an earlier process of that name has left
-        is waited for.
+        The block begins once the znode exists. If an earlier process has left a znode of that name,
+        the member waits until it is gone.
 
         path: the group.
-        data: what it says of itself.
-        name: that of the znode; None: one that nobody has.
-        check: asked whether the member works; it is in the group only while this passes. It fails
-            when it returns False, raises an error, or takes longer than `check_seconds`. One that
-            is not async runs in a thread. The block then begins at once.
-        check_seconds: how long between two checks; 10 if not said otherwise.
+        data: what others see of the member.
+        name: the znode's name; None: a unique one.
+        check: a health check. The member is in the group only while it passes, and the block begins
+            at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
+            plain function runs in a thread.
+        check_seconds: the interval of the checks; 10 s by default.
 
-        Raises RuntimeError when this client is that member already, and what the servers raise when
-        they refuse the znode, also later, to end the block.
+        Raises RuntimeError if this client is that member already. If the servers refuse the znode,
+        at the start or later, the block ends with their error.
         """
-        unique = name or f"{uuid.uuid4().hex}__party__"  # kazoo's Party looks for this ending
+        unique = name or f"{new_marker()}__party__"  # kazoo's Party looks for this ending
         if not isinstance(unique, str) or "/" in unique:
             raise ValueError(f"{name!r} is no name for a member: write a text without slashes")
         own = f"{path.rstrip('/')}/{unique}"
@@ -619,7 +616,7 @@ class Client(Operations):
         return membership(make, self._nursery, self._janitor, health)
 
     def members(self, path: str) -> Members:
-        """Iterate over who the members of a group are: name and data of each.
+        """Iterate over the states of a group: the name and data of each member.
 
             async for members in zk.members("/workers"):
                 print(sorted(members))
@@ -645,9 +642,9 @@ class Client(Operations):
                     await ask(instance.address)
 
         path: the service, a group of members.
-        strategy: how one is picked; all heed the weights.
-        eject_after: failures on end after which an instance is not picked for a while.
-        eject_seconds: for how long the first time; twice as long each next time.
+        strategy: how an instance is picked; every strategy respects the weights.
+        eject_after: the number of failures in a row after which an instance is ejected.
+        eject_seconds: how long the first ejection lasts; each further one lasts twice as long.
         """
         make = partial(Discovery, path=path, strategy=strategy, eject_after=eject_after,
                        eject_seconds=eject_seconds)  # fmt: skip
@@ -669,9 +666,9 @@ class Client(Operations):
                 await resize(claim.data)
 
         path: the queue.
-        attempts: how often an entry is claimed before it is put with the dead.
+        attempts: how often an entry is claimed before it moves to `dead()`.
         bucket_entries: how many entries share a parent.
-        prove: which replies prove a claim, if not those that `connect` was told.
+        prove: which replies prove a claim; None: the setting of `connect`.
 
         Raises ValueError when either number is below 1.
         """
@@ -686,44 +683,43 @@ class Client(Operations):
     def lease(
         self, path: str, seconds: float, data: bytes = b"", *, wait: bool | float = True
     ) -> AbstractAsyncContextManager[Lease]:
-        """Hold something while a block runs, for so many seconds at a time, across sessions.
+        """Hold a lease while a block runs. It lasts `seconds` at a time and outlives sessions.
 
             async with zk.lease("/leases/report", 60, b"host 7") as lease:
                 await write_report(lease.token)
 
-        It is renewed three times as often as needed, by the servers' clock, and outlives lost
-        sessions; when it cannot be renewed in time, the body is cancelled and LockLost raised.
-        Waits until it is free; without `wait` raises trio.WouldBlock. Whoever dies holding it keeps
-        it for up to `seconds`. ValueError when that is not above 0, RuntimeError for a task that
-        holds it already.
+        The client renews the lease three times in each period, which the servers' clock measures.
+        If a renewal comes too late, the body is cancelled and LockLost is raised. The call waits
+        until the lease is free; with `wait=False` it raises trio.WouldBlock. A holder that dies
+        keeps the lease for up to `seconds`. Raises ValueError unless `seconds` is above 0, and
+        RuntimeError for a task that holds the lease already.
 
-        path: the lease. Its znode is for that alone: other data in it are replaced.
+        path: the lease's own znode; other data in it are replaced.
         data: what others see of the holder.
         """
         refuse_odd_data(data)
         refuse_no_number("seconds", seconds)
         door = self._queue(path, LOCKS["kazoo"], data, None)
         leasing = LeaseContender(*self._shared(None), door, seconds)
-        return patiently(wait, partial(leased, leasing, path))
+        return with_wait_limit(wait, partial(leased, leasing, path))
 
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
     ) -> AbstractAsyncContextManager[Kept]:
-        """Keep a znode while a block runs, and no longer than so many seconds after a crash.
+        """Keep a znode while a block runs, and for at most `seconds` after a crash.
 
             async with zk.keep("/tasks/7/owner", b"host 7", 60) as kept:
                 await kept.update(b"host 7, half done")
 
-        It outlives lost sessions, where an ephemeral one would be missing for a while.
+        Unlike an ephemeral znode, it stays when the session is lost.
 
         path: the znode.
-        data: what it holds at first.
-        seconds: how long it stands without being renewed; 30 if not said otherwise. One that was
-            there before keeps the time that it was made with.
+        data: its first data.
+        seconds: its time to live; 30 s by default. An existing znode keeps its own.
 
-        Raises Unimplemented where the servers do not permit a time to live, and what else they
-        raise when they refuse the znode, also later, to end the block. ValueError when `seconds` is
-        not above 0.
+        Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
+        is above 0. If the servers refuse the znode, at the start or later, the block ends with
+        their error.
         """
         refuse_no_number("seconds", seconds)
         if not 0 < seconds < math.inf:
@@ -736,7 +732,7 @@ class Client(Operations):
         return Queue(*self._shared(prove), self._below_root(path), layout, data)
 
     def _shared(self, prove: Prove | None) -> tuple[Calls, Janitor, Lines, trio.Nursery, Prove]:
-        """Return what every `Acquirer` of this client is made with."""
+        """Return the arguments that every recipe with a hold takes."""
         if prove not in (None, *get_args(Prove)):
             raise ValueError(f'prove must be "sync" or "ping", not {prove!r}')
         prove = prove or self._calls.loop.settings.config.prove
@@ -750,7 +746,7 @@ class Client(Operations):
 
 
 class ConnectOptions(Overrides, total=False):
-    """The keyword arguments of `connect`, for what passes them on."""
+    """The keyword arguments of `connect`, for functions that pass them on."""
 
     instruments: Iterable[Instrument]
     session: ExportedSession | None
@@ -773,19 +769,19 @@ async def connect(
         async with connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
             await zk.create("/a", b"1")
 
-    Waits until there is a session, for as long as `connect_timeout` and the caller's cancel scope
-    permit; after 5 s the log says what keeps each server from serving. Every task of the client
-    ends with the block, and the session is closed. A connection that breaks is made anew and the
-    session resumed; a session that has expired is followed by a new one.
+    Waits for a session until `connect_timeout` or the caller's cancel scope ends. After 5 s the log
+    says why each server does not serve. The client reconnects and resumes the session when a
+    connection breaks, and opens a new session when one expires. At the end of the block it closes
+    the session and ends all its tasks.
 
     hosts: a connection string, a URL, or a configuration: see `ClientConfig`.
-    instruments: are told of what the client does: see `Instrument`.
-    session: what `Client.export_session` returned elsewhere: that session is resumed, or, where it
-        has expired, followed by a new one; the id tells. If its client was killed while it held
-        something, that is given back after the timeout (ZooKeeper's servers: since 3.6).
-    open_stream: for other transports; with `tls` set, what it returns is encrypted.
+    instruments: observe the client: see `Instrument`.
+    session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
+        new session, with another id. The holds of a killed client are released after the session's
+        timeout (with ZooKeeper: since 3.6).
+    open_stream: for other transports; with `tls`, the client encrypts the stream.
     clock: for tests.
-    overrides: settings that differ from those in `hosts`, by the names of the fields there.
+    overrides: fields of `ClientConfig`; they take precedence over `hosts`.
 
     Raises ClientConfigError with all faults of the settings, and Away after `connect_timeout`.
     """
@@ -806,7 +802,7 @@ async def running(
     open_stream: OpenStream = open_any,
     clock: Clock = boottime,
 ) -> AsyncIterator[Client]:
-    """Run the tasks of a client while a block runs, which begins before there is a connection."""
+    """Run a client's tasks during a block that begins without waiting for a connection."""
     steady_trio()
     uses_dns = open_stream is open_any
     if config.tls is not None:
@@ -821,7 +817,7 @@ async def running(
     error: BaseException | None = None
     try:
         async with trio.open_nursery() as nursery:
-            # Takes no time. Were it cancelled, what it shields would never come to this nursery.
+            # Takes no time. If cancelled, the shielded tasks would never move to this nursery.
             with trio.CancelScope(shield=True):
                 background = await nursery.start(_background, loop)
             background.start_soon(janitor.run)
@@ -841,11 +837,11 @@ async def running(
         if not is_made_of(group, error):
             error = _only(group)
     if error is not None:
-        raise error  # as the body raised it: the nursery is nobody's business
+        raise error  # as the body raised it, without the nursery's group
 
 
 def _only(error: BaseException) -> BaseException:
-    """Return the one error within groups, or the group of several."""
+    """Unwrap nested groups that hold a single error."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
@@ -856,10 +852,10 @@ async def _background(
 ) -> None:
     """Run the tasks of a client, until `connect` cancels them at the very end.
 
-    A cancellation from outside reaches the body first: locks are released, and the session is
-    closed, over the connection these tasks keep. All of that is limited in time.
+    They are shielded, so that a cancelled body can still release its locks and close the session
+    over their connection. Those steps have time limits.
     """
-    with trio.CancelScope(shield=True), PROCESS.housing(loop):
+    with trio.CancelScope(shield=True), PROCESS.registered(loop):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(loop.run)
             task_status.started(nursery)

@@ -1,4 +1,4 @@
-"""What a client is told at its start: from a call, a TOML file, the environment or a URL.
+"""The settings of a client: from a call, a TOML file, the environment or a URL.
 
     ClientConfig("a:2181,b:2181/app", session_timeout="10s", tls=Tls(ca="ca.pem"))
     ClientConfig.from_toml("client.toml")
@@ -6,23 +6,24 @@
     ClientConfig.from_url("zks://a,b/app?timeout=10s&tls_ca=ca.pem")
     ClientConfig.of("a,b/app?timeout=10s")
 
-Wherever it comes from, an object that exists is right, and one that cannot be is refused with all
-its faults at once, each with the key it is about: a converter reads its value with `attempt`, what
-is wrong stays in the field until the object is whole, and then `raise_faults` tells of all.
+An invalid configuration is refused with all its faults at once, each under its key. For that,
+`_collect_faults` stores error in the field, and `raise_faults` collects the errors
+afterwards.
 """
 
 import os
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial, wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, TypeVar, get_args
 from urllib.parse import parse_qsl, quote, unquote
 
 import attrs
 import trio
 
-from coord.client.errors import Telling
+from coord.client.errors import PicklableError
 from coord.client.logs import LibraryLog
 from coord.client.session import Prove
 from coord.duration import seconds_of
@@ -38,13 +39,11 @@ if TYPE_CHECKING:
 else:
     difflib = LazyModule("difflib")
 
-Given = TypeVar("Given")
-Value = TypeVar("Value")
 Record = TypeVar("Record", bound=attrs.AttrsInstance)
 
 
-class ClientConfigError(Telling, ValueError):
-    """A client cannot be configured so.
+class ClientConfigError(PicklableError, ValueError):
+    """The settings of a client are invalid.
 
     try:
         config = ClientConfig("host:nonsense", session_timeout="soon")
@@ -55,29 +54,33 @@ class ClientConfigError(Telling, ValueError):
     def __init__(self, faults: Sequence[str]) -> None:
         super().__init__("; ".join(faults))
         self.faults = tuple(faults)
-        """All that is wrong: each a key, a colon, and what would be right."""
+        """All faults, each as "key: what is wrong and what to write"."""
 
     def below(self, key: str) -> list[str]:
-        """Return the faults of a part as those of the whole.
+        """Return the faults with their table's name before each key.
 
-        key: the table that they stand in.
+        key: the table's name.
         """
         return [key + (fault if fault.startswith("[") else "." + fault) for fault in self.faults]
 
 
 @frozen
 class _Fault:
-    """Stands in a field instead of its value, until the object is whole."""
+    """Takes the place of an invalid value until `raise_faults` runs."""
 
     error: ValueError
 
 
-def attempt(read: Callable[[Given], Value], given: Given) -> Value:
-    """Return what `read` makes of a value; what it raises is kept for `raise_faults`."""
-    try:
-        return read(given)
-    except ValueError as error:
-        return cast("Value", _Fault(error))
+def _collect_faults(_cls: type, fields: list[Any]) -> list[Any]:
+    """Make each field's converter return its ValueError as a `_Fault`, instead of raising it."""
+
+    def attempt(read: Callable[[object], object], value: object) -> object:
+        try:
+            return read(value)
+        except ValueError as error:
+            return _Fault(error)
+
+    return [f.evolve(converter=wraps(f.converter)(partial(attempt, f.converter))) for f in fields]
 
 
 def raise_faults(record: attrs.AttrsInstance) -> None:
@@ -92,12 +95,12 @@ def raise_faults(record: attrs.AttrsInstance) -> None:
 
 
 def faults_of(key: str, error: ValueError) -> list[str]:
-    """Return what an error says of the value of a key."""
+    """Return an error's faults under this key."""
     return error.below(key) if isinstance(error, ClientConfigError) else [f"{key}: {error}"]
 
 
 def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
-    """Make an object of named values; an unknown name is a fault. What must be given is None."""
+    """Build a record from a mapping. An unknown key is a fault; a missing required one is None."""
     fields = attrs.fields_dict(cls)
     known = ", ".join(fields)
     found = [f"{key}: unknown key; known are {known}" for key in sorted(raw.keys() - fields.keys())]
@@ -119,11 +122,11 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
 
 
 PORT: Final = 2181
-"""The port of a server that names none."""
+"""The default port."""
 
 _BETWEEN: Final = lazy_pattern(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
-"""Quotes that were left where a text was taken from, and the mark at the beginning of a file."""
+"""Stray quotes and the byte order mark, which pasted text may have."""
 _SCHEME: Final = lazy_pattern(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
 _ANY_SCHEME: Final = lazy_pattern(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
 _SETTING: Final = (
@@ -136,21 +139,20 @@ _SLIPS: Final = {
     r"[\\\u2018\u201c\u201d]|\u2019(?!\w)": "is left over from quoting",
     r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": "only looks like a separator",
 }
-"""What may stand in the name of a znode, but in a chroot is a slip unless it is escaped."""
+"""Patterns that a znode's name may contain, but that are mistakes in a chroot unless escaped."""
 _UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
-"""What Python calls printable, though it shows nothing, or stands for bytes that were no text."""
+"""Characters that Python calls printable, but that are invisible or replace undecodable bytes."""
 _SERVICE: Final = lazy_pattern(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
 @frozen
 class Hosts:
-    """A connection string, taken apart."""
+    """A parsed connection string."""
 
     addresses: tuple[tuple[str, int], ...]
-    """Name or address, and port, of each server; at least one. Or the name of a service alone, with
-    a port that means nothing."""
+    """The host and port of each server, at least one; or one SRV name, whose port is unused."""
     chroot: str
-    """What stands before every path at the servers; "" for nothing."""
+    """The prefix of every path on the servers; "" for none."""
 
     @classmethod
     def parse(cls, text: str) -> "Hosts":
@@ -158,10 +160,10 @@ class Hosts:
 
         "_service._tcp.name/chroot" stands for the servers that the DNS has for that service.
 
-        Read as meant: blanks, newlines and semicolons between servers, a scheme before them, quotes
-        around all, the same chroot behind each, more slashes than needed. What could mean another
-        place than the one that others with the same text in mind work at is refused. Only behind a
-        scheme does "%" begin an escape: for kazoo and Java it is a character like any other.
+        Accepted too: blanks, newlines and semicolons between servers, a scheme, quotes around the
+        whole, the same chroot after each server, extra slashes. A string that other clients could
+        read as another chroot is refused. "%" begins an escape only after a scheme, because kazoo
+        and Java take it literally.
         """
         if "?" in text:
             raise ValueError(
@@ -174,7 +176,7 @@ class Hosts:
         if is_url:
             text = re.sub("(?<=://)[^/]+", lambda servers: unquote(servers[0]), text)
         words = [word.strip(_AROUND) for word in _BETWEEN.split(text)]
-        parts = [_parted(word) for word in words if word]
+        parts = [_split_server(word) for word in words if word]
         addresses = [Address.parse(server, PORT) for server, _path in parts if server]
         if not addresses:
             raise ValueError(f"no server in {text!r}")
@@ -196,7 +198,7 @@ class Hosts:
         return ",".join(str(Address(*each)) for each in self.addresses) + self.chroot
 
     def user_path(self, full: str) -> str:
-        """Return a path at the servers as a client with this chroot calls it; others as they are.
+        """Return a server path without the chroot; a path outside the chroot is unchanged.
 
         full: the path at the servers; "" for none, which stays "".
         """
@@ -206,12 +208,12 @@ class Hosts:
 
 
 def is_service(host: str) -> bool:
-    """Whether this is no host, but a service whose servers stand in SRV records of the DNS."""
+    """Whether the name is that of SRV records in the DNS, not of a host."""
     return _SERVICE.fullmatch(host) is not None
 
 
 def refuse_odd_path(path: str) -> None:
-    """Raise ValueError for what another program might take for the path of another znode."""
+    """Raise ValueError for a path that is no text, or that has wrong slashes."""
     if not isinstance(path, str):
         raise ValueError(f"a path must be a text, as '/app', not {path!r}")  # noqa: TRY004
     if not is_path(path):
@@ -222,11 +224,11 @@ def refuse_odd_path(path: str) -> None:
 
 
 def is_path(path: str) -> bool:
-    """Whether this can be the path of a znode, as far as slashes go; servers know the rest."""
+    """Whether the slashes of a path are right. The servers check the characters."""
     return path == "/" or (path.startswith("/") and not path.endswith("/") and "//" not in path)
 
 
-def _parted(word: str) -> tuple[str, str]:
+def _split_server(word: str) -> tuple[str, str]:
     """Return the server and the path of a part of the connection string; each may be ""."""
     found = _SCHEME.match(word)
     server, slash, path = word[found.end() if found else 0 :].partition("/")
@@ -243,7 +245,7 @@ def _parted(word: str) -> tuple[str, str]:
 def _chroot(written: str, *, is_url: bool) -> str:
     """Return a path as the servers have it; "" for the root."""
     found = re.search(rf"\W{_SETTING}", written) or re.search(rf"\?{_SETTING}", unquote(written))
-    if found:  # no more of it is shown: it may be secret
+    if found:  # the rest may be secret, so it is not shown
         way = 'If the znode is called so, write "zk://" first, and "%3D" for "="'
         raise ValueError(f'{found[0]!r} stands in the chroot: settings follow a "?". {way}')
     for slip, why in _SLIPS.items():
@@ -264,7 +266,7 @@ def _escaped(text: str) -> str:
 
 
 def for_any_client(text: str) -> str:
-    """Return a connection string as kazoo and Java read it too; as a URL where it has settings."""
+    """Return a connection string that kazoo and Java read alike; a URL if it has settings."""
     text = _bare(text)
     if _ANY_SCHEME.match(text):
         return text
@@ -273,7 +275,7 @@ def for_any_client(text: str) -> str:
     return f"zk://{_escaped(hosts)}?{query}" if query else hosts
 
 
-# Encrypted connections: whom to trust, and who we are.
+# TLS.
 
 
 OpenStream = Callable[[str, int], Awaitable[trio.abc.Stream]]
@@ -288,23 +290,27 @@ OpenStream = Callable[[str, int], Awaitable[trio.abc.Stream]]
 
 
 def _path(value: str | Path | None) -> Path | None:
-    return attempt(_read_path, value)
+    if not isinstance(value, str | Path | None) or value == "":
+        raise ValueError(f"{value!r} is not the name of a file")
+    return located(value) if isinstance(value, str) else value
 
 
-def _truth(value: bool) -> bool:  # noqa: FBT001  (a converter)
-    return attempt(_read_truth, value)
+def _truth(value: bool) -> bool:  # noqa: FBT001
+    if not isinstance(value, bool):
+        raise ValueError(f"{value!r} is neither true nor false")  # noqa: TRY004
+    return value
 
 
-@frozen
+@frozen(field_transformer=_collect_faults)
 class Tls:
-    """How connections are encrypted; `Tls()` trusts whom the system trusts.
+    """The TLS settings; `Tls()` trusts the system's authorities.
 
         Tls(ca="ca.pem", certificate="client.pem", key="client.key")
 
-    In the names of files, "~" and "$NAME" mean what they do in a shell.
+    "~" and "$NAME" in file names are expanded as in a shell.
 
     ca: file with the certificates to trust, in PEM; None: those the system trusts.
-    certificate: file with this client's own, and those that lead to its authority; None: none.
+    certificate: file with this client's certificate chain; None: no client certificate.
     key: file with its key, not encrypted; None: it is in the file `certificate`.
     check_hostname: whether a server's certificate must bear the name under which it was reached.
 
@@ -314,7 +320,7 @@ class Tls:
     ca: Path | None = attrs.field(default=None, converter=_path)
     """File with the certificates to trust, in PEM; None: those the system trusts."""
     certificate: Path | None = attrs.field(default=None, converter=_path)
-    """File with this client's certificate and those that lead to its authority; None: none."""
+    """File with this client's certificate chain; None: no client certificate."""
     key: Path | None = attrs.field(default=None, converter=_path)
     """File with the certificate's key, not encrypted; None: it is in the file `certificate`."""
     check_hostname: bool = attrs.field(default=True, converter=_truth)
@@ -326,7 +332,7 @@ class Tls:
             raise ClientConfigError(["certificate: is missing, and the key belongs to one"])
 
     def context(self) -> ssl.SSLContext:
-        """Return what encrypts; raise ClientConfigError where a file is missing or unreadable.
+        """Return the SSL context; raise ClientConfigError if a file is missing or unreadable.
 
         context = Tls(check_hostname=False).context()
         print(context.get_ca_certs())
@@ -342,15 +348,15 @@ class Tls:
             raise ClientConfigError(told or [f"tls: {error}"]) from None
         context.check_hostname = self.check_hostname
         if self.ca is not None:
-            # It may be an authority below another one, and without the extension keyUsage, as
-            # `openssl req -x509` makes it: Python 3.13 is strict about that unless it is told.
+            # Accept an intermediate authority, and one without keyUsage, as `openssl req -x509`
+            # makes it. Python 3.13 refuses the latter by default.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         return context
 
 
 def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
-    """Return what reaches servers as `open_stream` does, and encrypts."""
+    """Wrap `open_stream` in TLS."""
     kept = Renewed((tls.ca, tls.certificate, tls.key), tls.context, _log.warning)
 
     async def open_encrypted(host: str, port: int) -> trio.abc.Stream:
@@ -367,27 +373,26 @@ def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
     return open_encrypted
 
 
-# The environment. Others put variables there, too, whose names begin as ours do: Kubernetes and
-# Docker for every service called "coord". And what is typed into a Compose file, a Secret or an env
-# file comes with quotes around it and a newline at its end.
+# The environment. Kubernetes and Docker also set COORD_ variables for a service named "coord".
+# Values from a Compose file, a Secret or an env file may come with quotes and a final newline.
 
 
 PREFIX: Final = "COORD_"
-"""What the names of a client's environment variables begin with."""
-
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
-"""How those go on that are no client's: for builds, tests and replicas, and what the commands tell
-the programs they run."""
+"""The variables, after PREFIX, that belong to builds, tests, replicas and the commands'
+children."""
 _OF_A_SERVICE: Final = lazy_pattern(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
-"""What Kubernetes and Docker say of a service, less two that only their values tell."""
+"""The variables of a Kubernetes or Docker service. Two more are recognized by their values."""
 
 
-def written(environ: Mapping[str, str], known: Collection[str]) -> tuple[dict[str, str], list[str]]:
-    """Return the settings that are there by their names, and a sentence for each unknown variable.
+def _settings_in(
+    environ: Mapping[str, str], known: Collection[str]
+) -> tuple[dict[str, str], list[str]]:
+    """Return the settings by name, and a sentence for each unknown variable.
 
-    known: the names of all settings, as "session_timeout".
+    known: the names of all settings, such as "session_timeout".
     """
     found: dict[str, str] = {}
     unknown: list[str] = []
@@ -397,16 +402,16 @@ def written(environ: Mapping[str, str], known: Collection[str]) -> tuple[dict[st
             near = difflib.get_close_matches(key, known, 1)
             hint = f"; is {PREFIX}{near[0].upper()} meant?" if near else ""
             unknown.append(f"{name}: there is no such setting{hint}")
-        elif value := meant(text, is_secret=key == "auth"):
+        elif value := _unquoted(text, is_secret=key == "auth"):
             found[key] = value
     return found, sorted(unknown)
 
 
-def meant(text: str, *, is_secret: bool = False) -> str:
+def _unquoted(text: str, *, is_secret: bool = False) -> str:
     """Return a text without the blanks and quotes around it; a secret keeps its blanks."""
     bare = text.strip("\r\n" if is_secret else None)
     is_quoted = len(bare) > 1 and bare[0] == bare[-1] and bare[0] in "\"'"
-    return meant(bare[1:-1], is_secret=is_secret) if is_quoted else bare
+    return _unquoted(bare[1:-1], is_secret=is_secret) if is_quoted else bare
 
 
 def _ours(environ: Mapping[str, str]) -> Iterator[tuple[str, str]]:
@@ -432,7 +437,7 @@ SECONDS_MAX = 2**31 / 1000
 """Timeouts travel as 32-bit numbers of milliseconds."""
 
 IN_FLIGHT_MAX = 100_000
-"""So many requests under way are of use to nobody, and cost the client and its server memory."""
+"""More requests in flight gain nothing, and cost the client and its server memory."""
 
 Choice = TypeVar("Choice", bound=str)
 
@@ -457,52 +462,106 @@ class Auth:
             print(await zk.who_am_i())
 
     scheme: as "digest", or "sasl" to log in by DIGEST-MD5.
-    credential: what proves it; for both the name, a colon and the password.
+    credential: for both schemes the name, a colon and the password.
     """
 
     scheme: str
     """As "digest" or "sasl"."""
     credential: bytes = attrs.field(repr=False, converter=_credential)
-    """What proves it; for these two the name, a colon and the password, in UTF-8."""
+    """For these two schemes: the name, a colon and the password, in UTF-8."""
 
 
 AnyAuth = Auth | tuple[str, str | bytes] | Mapping[str, str] | str
-"""An identity as it may be written: a record, a pair, a table of a TOML file, or "digest:a:b"."""
+"""The forms of an identity: a record, a pair, a TOML table, or "digest:a:b"."""
+
+
+# Each converter returns the value, or raises ValueError saying what would be right.
 
 
 def _hosts(value: str | Hosts) -> Hosts:
-    return value if isinstance(value, Hosts) else attempt(_read_hosts, value)
-
-
-def _seconds(value: float | str) -> float:
-    return attempt(_read_seconds, value)
+    if isinstance(value, Hosts):
+        return value
+    text: object = value
+    if isinstance(text, list | tuple) and all(isinstance(each, str) for each in text):
+        text = ",".join(text)  # as an array of TOML has them
+    if not isinstance(text, str):
+        what = "is missing" if text is None else f"{text!r:.40} is no text"
+        raise ValueError(f'{what}: write "host:port,host:port/chroot"')  # noqa: TRY004
+    return Hosts.parse(text)
 
 
 def _seconds_or_none(value: float | str | None) -> float | None:
-    return None if value is None else attempt(_read_seconds, value)
+    return None if value is None else _seconds(value)
+
+
+def _seconds(value: float | str) -> float:
+    seconds = seconds_of(value) if isinstance(value, str) else value
+    if not isinstance(seconds, int | float) or isinstance(seconds, bool):
+        raise ValueError(f'{value!r} is no time: write seconds, or "10s", "500ms"')  # noqa: TRY004
+    if not 0 < seconds <= SECONDS_MAX:
+        raise ValueError(f"{value} is not more than 0 and at most {SECONDS_MAX:.0f} seconds")
+    return float(seconds)
 
 
 def _auths(value: Iterable[AnyAuth]) -> tuple[Auth, ...]:
-    return attempt(_read_auths, value)
+    auths, found = [], []
+    for number, item in enumerate([value] if isinstance(value, str) and value else value):
+        try:
+            auths.append(_read_auth(item))
+        except ValueError as error:
+            found += faults_of(f"[{number}]", error)
+    if found:
+        raise ClientConfigError(found)
+    return tuple(auths)
+
+
+def _read_auth(value: Any) -> Auth:
+    """Read one identity. Its faults never show the credential."""
+    if isinstance(value, Auth):
+        return value
+    if isinstance(value, str):
+        value = value.split(":", 1)
+    if isinstance(value, Mapping) and value.keys() == {"scheme", "credential"}:
+        value = value["scheme"], value["credential"]
+    if not isinstance(value, list | tuple) or len(value) != 2:
+        raise ValueError("an identity is a scheme and a credential")
+    scheme, credential = value
+    if not isinstance(scheme, str) or not isinstance(credential, str | bytes):
+        raise ValueError("scheme and credential are texts")  # noqa: TRY004
+    return Auth(scheme, credential)
 
 
 def _tls(value: Tls | Mapping[str, Any] | bool | None) -> Tls | None:  # noqa: FBT001
-    return value if value is None or isinstance(value, Tls) else attempt(_read_tls, value)
+    if value is None or isinstance(value, Tls):
+        return value
+    if isinstance(value, bool):
+        return Tls() if value else None
+    if not isinstance(value, Mapping):
+        raise ValueError(f"{value!r} is neither true nor false, nor a table")  # noqa: TRY004
+    return structure(Tls, value)
 
 
 def _when_away(value: WhenAway) -> WhenAway:
-    return attempt(_read_when_away, value)
+    return _read_choice(value, get_args(WhenAway))
 
 
 def _prove(value: Prove) -> Prove:
-    return attempt(_read_prove, value)
+    return _read_choice(value, get_args(Prove))
+
+
+def _read_choice(value: Choice, choices: tuple[str, ...]) -> Choice:
+    if value not in choices:
+        raise ValueError(f"{value!r} is none of {', '.join(map(repr, choices))}")
+    return value
 
 
 def _count(value: int) -> int:
-    return attempt(_read_count, value)
+    if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= IN_FLIGHT_MAX:
+        raise ValueError(f"{value!r} is not a whole number from 1 to {IN_FLIGHT_MAX}")
+    return value
 
 
-@frozen
+@frozen(field_transformer=_collect_faults)
 class ClientConfig:
     """The settings of a client; raises ClientConfigError with all faults at once.
 
@@ -510,49 +569,48 @@ class ClientConfig:
         async with connect(config) as zk:
             ...
 
-    hosts: the servers and the chroot; "_service._tcp.name/chroot" for servers that the DNS has.
-    session_timeout: silence after which the servers give the session up; in seconds, or as "500ms",
-        as all times; 10 s.
+    hosts: the servers and the chroot; "_service._tcp.name/chroot" for SRV records.
+    session_timeout: the silence after which the servers expire the session; 10 s by default. All
+        times are seconds, or texts such as "500ms".
     auth: identities, as [("digest", "ann:secret")].
     tls: True, or a `Tls`, to encrypt connections.
     when_away: "wait", or "fail": what a request does while there is no connection.
-    read_only: whether a server that has lost its ensemble will do while no other is found.
+    read_only: whether to use a server without a quorum while no other is found.
     follow_members: whether servers that join the ensemble are tried, too.
-    in_flight: requests under way at a time, up to 100,000; 1000.
+    in_flight: the limit of requests in flight, up to 100,000; 1000 by default.
     prove: "sync", or "ping", for coord only: which replies prove that locks are held.
-    close_timeout: how long the end of the block may take; 1 s.
-    connect_timeout: how long its beginning may take, before `Away` is raised; None: for ever.
+    close_timeout: the time limit for closing; 1 s by default.
+    connect_timeout: the time limit for the first connection, then `Away`; None: no limit.
     """
 
     hosts: Hosts = attrs.field(converter=_hosts)
     """The servers and the chroot: "host:port,host:port/chroot"."""
     session_timeout: float = attrs.field(default=10.0, converter=_seconds)
-    """The session timeout to ask for, in seconds, or as "10s", "500ms"; servers may move it."""
+    """The session timeout to ask for, in seconds or as "10s", "500ms". The servers may change
+    it."""
     auth: tuple[Auth, ...] = attrs.field(default=(), converter=_auths)
-    """Identities, shown on every connection."""
+    """The identities that the client sends on every connection."""
     tls: Tls | None = attrs.field(default=None, converter=_tls)
     """How to encrypt connections; None or false: not at all; true: as `Tls()` does."""
     when_away: WhenAway = attrs.field(default="wait", converter=_when_away)
-    """What a request does while there is no connection: wait, or raise `Away` at once. What goes
-    on for long, as watches and locks, waits in either case."""
+    """Whether a request without a connection waits or raises `Away`. Watches and locks always
+    wait."""
     read_only: bool = attrs.field(default=False, converter=_truth)
-    """Whether a server that has lost its ensemble will do while no other is found."""
+    """Whether to use a server without a quorum while no other is found."""
     in_flight: int = attrs.field(default=1000, converter=_count)
-    """Requests under way at a time, 1 to 100,000; more wait for their turn. ZooKeeper stops reading
+    """The limit of requests in flight, 1 to 100,000; further ones wait. ZooKeeper stops reading
     from its clients at 1000."""
     prove: Prove = attrs.field(default="sync", converter=_prove)
-    """Which replies prove that locks are held; "sync" is right with every server, "ping" with
-    coord, where it costs less and bridges longer silences."""
+    """Which replies prove that locks are held. "sync" is safe with every server. "ping" is safe
+    with coord only, costs less and survives longer silences."""
     close_timeout: float = attrs.field(default=1.0, converter=_seconds)
-    """At the end: how long all of it may take together, in seconds: what would outlive the session,
-    as a barrier that is to be opened, requests under way, and the closing of the session. The
-    server expires the session if it takes longer."""
+    """The time limit in seconds for the whole close: cleanups such as opening a barrier, requests
+    in flight, and closing the session. If it passes, the session is left to expire."""
     connect_timeout: float | None = attrs.field(default=None, converter=_seconds_or_none)
-    """At the beginning: after how many seconds without a server to raise `Away`, which says what
-    keeps each of them from serving; None: never."""
+    """The time limit in seconds for the first connection; None: no limit. Then `connect` raises
+    `Away`, with the reason for each server."""
     follow_members: bool = attrs.field(default=False, converter=_truth)
-    """Whether the servers that join the ensemble are tried, too, where its configuration says that
-    clients reach them."""
+    """Whether to also try servers that join the ensemble, at their configured client addresses."""
 
     def __attrs_post_init__(self) -> None:
         raise_faults(self)
@@ -561,12 +619,12 @@ class ClientConfig:
         return attrs.asdict(self, recurse=False)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """Take what an earlier release has pickled: newer settings have their defaults."""
+        """Load a pickle. Settings that an earlier release lacked get their defaults."""
         ClientConfig.__init__(self, **state)
 
     @classmethod
     def of(cls, source: "str | ClientConfig") -> "ClientConfig":
-        """Return a configuration as it is; read a URL, or a connection string.
+        """Return the configuration of a URL or a connection string.
 
             config = ClientConfig.of("zk://a:2181,b:2181/app?timeout=6s")
             print(config.hosts.addresses, config.session_timeout)
@@ -600,21 +658,21 @@ class ClientConfig:
             environ = {"COORD_HOSTS": "a:2181,b:2181/app", "COORD_SESSION_TIMEOUT": "6s"}
             assert ClientConfig.from_env(environ).session_timeout == 6
 
-        COORD_AUTH is "scheme:credential"; COORD_TLS is "true", or COORD_TLS_CA and others are set.
-        COORD_HOSTS may have settings, as a URL has: they go over the other variables. One that
-        nobody knows is worth a warning in the log; those of a Kubernetes service "coord" are not.
+        COORD_AUTH is "scheme:credential". COORD_TLS=true or any COORD_TLS_ variable turns TLS on.
+        Settings after a "?" in COORD_HOSTS override the other variables. An unknown COORD_ variable
+        is logged as a warning, unless it belongs to a Kubernetes service named "coord".
 
         environ: names and values.
         """
         names = [field.name for field in attrs.fields(cls)]
         names += [f"tls_{field.name}" for field in attrs.fields(Tls)]
         environ = os.environ if environ is None else environ
-        found, unknown = written(environ, names)
+        found, unknown = _settings_in(environ, names)
         if any(sentence.startswith(f"{PREFIX}TLS_") for sentence in unknown):
-            found.setdefault("tls", "true")  # a slip there must not mean: in clear
+            found.setdefault("tls", "true")  # a typo must not turn encryption off
         in_url = _texts_of_url(found["hosts"]) if "hosts" in found else []
         if any(key.startswith("tls_") for key, _text in in_url):
-            found.pop("tls", None)  # or COORD_TLS=false would go over them
+            found.pop("tls", None)  # else COORD_TLS=false would override the URL
         told = [*found.items(), *_former_auth(environ)]
         texts = [item for item in told if item[0] not in dict(in_url)]
         try:
@@ -639,7 +697,7 @@ class ClientConfig:
 
 
 class Overrides(TypedDict, total=False):
-    """What may be given to `connect` beside a configuration; as in `ClientConfig`."""
+    """The settings that `connect` takes as keywords: see `ClientConfig`."""
 
     session_timeout: float | str
     auth: Sequence[AnyAuth]
@@ -653,114 +711,25 @@ class Overrides(TypedDict, total=False):
     connect_timeout: float | str | None
 
 
-# Reading: each function returns the value, or raises ValueError saying what would be right.
-
-
-def _read_hosts(value: object) -> Hosts:
-    if isinstance(value, list | tuple) and all(isinstance(each, str) for each in value):
-        value = ",".join(value)  # as an array of TOML has them
-    if not isinstance(value, str):
-        what = "is missing" if value is None else f"{value!r:.40} is no text"
-        raise ValueError(f'{what}: write "host:port,host:port/chroot"')  # noqa: TRY004
-    return Hosts.parse(value)
-
-
-def _read_truth(value: object) -> bool:
-    if not isinstance(value, bool):
-        raise ValueError(f"{value!r} is neither true nor false")  # noqa: TRY004
-    return value
-
-
-def _read_path(value: object) -> Path | None:
-    if not isinstance(value, str | Path | None) or value == "":
-        raise ValueError(f"{value!r} is not the name of a file")
-    return located(value) if isinstance(value, str) else value
-
-
-def _read_seconds(value: object) -> float:
-    seconds = seconds_of(value) if isinstance(value, str) else value
-    if not isinstance(seconds, int | float) or isinstance(seconds, bool):
-        raise ValueError(f'{value!r} is no time: write seconds, or "10s", "500ms"')  # noqa: TRY004
-    if not 0 < seconds <= SECONDS_MAX:
-        raise ValueError(f"{value} is not more than 0 and at most {SECONDS_MAX:.0f} seconds")
-    return float(seconds)
-
-
-def _read_auths(value: Any) -> tuple[Auth, ...]:
-    auths, found = [], []
-    for number, item in enumerate([value] if isinstance(value, str) and value else value):
-        try:
-            auths.append(_read_auth(item))
-        except ValueError as error:
-            found += faults_of(f"[{number}]", error)
-    if found:
-        raise ClientConfigError(found)
-    return tuple(auths)
-
-
-def _read_auth(value: Any) -> Auth:
-    """Read one identity. Its faults never show the credential."""
-    if isinstance(value, Auth):
-        return value
-    if isinstance(value, str):
-        value = value.split(":", 1)
-    if isinstance(value, Mapping) and value.keys() == {"scheme", "credential"}:
-        value = value["scheme"], value["credential"]
-    if not isinstance(value, list | tuple) or len(value) != 2:
-        raise ValueError("an identity is a scheme and a credential")
-    scheme, credential = value
-    if not isinstance(scheme, str) or not isinstance(credential, str | bytes):
-        raise ValueError("scheme and credential are texts")  # noqa: TRY004
-    return Auth(scheme, credential)
-
-
-def _read_tls(value: Any) -> Tls | None:
-    if isinstance(value, bool):
-        return Tls() if value else None
-    if not isinstance(value, Mapping):
-        raise ValueError(f"{value!r} is neither true nor false, nor a table")  # noqa: TRY004
-    return structure(Tls, value)
-
-
-def _read_when_away(value: WhenAway) -> WhenAway:
-    return _read_choice(value, get_args(WhenAway))
-
-
-def _read_prove(value: Prove) -> Prove:
-    return _read_choice(value, get_args(Prove))
-
-
-def _read_choice(value: Choice, choices: tuple[str, ...]) -> Choice:
-    if value not in choices:
-        raise ValueError(f"{value!r} is none of {', '.join(map(repr, choices))}")
-    return value
-
-
-def _read_count(value: object) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= IN_FLIGHT_MAX:
-        raise ValueError(f"{value!r} is not a whole number from 1 to {IN_FLIGHT_MAX}")
-    return value
-
-
-# Texts, as an environment and a URL have them: one level of names, and no types.
+# The environment and URLs give flat names and untyped texts.
 
 
 def _former_auth(environ: Mapping[str, str]) -> list[tuple[str, str]]:
-    """Return the identity of who has a newline behind the password, as many Secrets do.
+    """Return a second identity if the password ends in a newline, as in many Secrets.
 
-    The first release took it for a part of the password. What was written for that identity alone
-    is still there, so both are shown.
+    The first release took the newline as part of the password. Znodes with that identity in their
+    ACL may still exist, so the client sends both identities.
     """
     text = environ.get(f"{PREFIX}AUTH", "")
     return [("auth", text)] if text.startswith("digest:") and text.endswith("\n") else []
 
 
 def _bare(url: str) -> str:
-    return meant(meant(url).lstrip("\ufeff"))
+    return _unquoted(_unquoted(url).lstrip("\ufeff"))
 
 
 def _texts_of_url(url: str) -> list[tuple[str, str]]:
-    """Return what a URL or a connection string says, under the names of the settings."""
+    """Return the settings of a URL or a connection string, by name."""
     servers, _, query = _bare(url).partition("?")
     found = _ANY_SCHEME.match(servers)
     has_tls = SCHEMES.get(found[1].lower()) if found else False
@@ -782,7 +751,7 @@ def _texts_of_url(url: str) -> list[tuple[str, str]]:
 
 
 def _of_texts(texts: Iterable[tuple[str, str]], name: Callable[[str], str]) -> ClientConfig:
-    """Make a configuration of texts; in its faults, each key bears the name it was given by."""
+    """Build a configuration from texts. `name` renames the keys in its faults."""
     raw: dict[str, Any] = {}
     tls: dict[str, Any] = {}
     for key, text in texts:
@@ -804,7 +773,7 @@ def _of_texts(texts: Iterable[tuple[str, str]], name: Callable[[str], str]) -> C
 
 
 def _typed(field: str, text: str) -> bool | int | str:
-    """Return what a text stands for in a field; as it is where it can stand for nothing."""
+    """Convert a text to the field's type; return it unchanged if that fails."""
     if field in ("tls", "read_only", "follow_members", "check_hostname"):
         return _TRUTHS.get(text.lower(), text)
     return int(text) if field == "in_flight" and text.isdecimal() else text

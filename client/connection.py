@@ -1,7 +1,7 @@
-"""One connection: a reader, a writer and a pinger, and the requests that wait for replies.
+"""One connection: a reader, a writer, a pinger, and the requests that wait for replies.
 
-Replies and events are handled by the reader in the order of the wire. It never waits for the
-tasks it wakes, so nothing that a user does can stop pings or hold up other tasks.
+The reader handles replies and events in wire order. It never waits for the tasks that it wakes, so
+user tasks cannot delay pings or each other.
 """
 
 import os
@@ -9,22 +9,23 @@ import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import trio
 
 from coord import jute
 from coord.client.arguments import refuse_odd_request
 from coord.client.config import ClientConfig
-from coord.client.errors import ReplyLost
+from coord.client.errors import ReplyLost, refusal
 from coord.client.logs import LibraryLog
-from coord.client.refusals import refusal
 from coord.client.session import Clock, Proofs, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError
 from coord.wire.connection import ClientConnection, Notification, Reply
+from coord.wire.digest_md5 import answer
 from coord.wire.errors import (
     DISK_FULL_ZXID,
+    AuthFailed,
     BadVersion,
     ConnectionLoss,
     NoChildrenForEphemerals,
@@ -45,14 +46,16 @@ from coord.wire.requests import (
     GetEphemeralsReply,
     GetEphemeralsRequest,
     PingRequest,
+    SaslReply,
+    SaslRequest,
     SyncRequest,
 )
 
-# One request on its way: sent, answered, or lost with its connection.
+# One request: sent, then answered or lost with its connection.
 
 
 Decode = Callable[[bytes], Any]
-"""Makes of the body of a reply what the request was about; raises ValueError if it cannot."""
+"""Decodes the body of a reply; raises ValueError if it is malformed."""
 
 
 _log = LibraryLog("pending")
@@ -60,7 +63,7 @@ _log = LibraryLog("pending")
 
 @frozen
 class PendingRequest:
-    """A request that has no outcome yet, as it is seen at one moment.
+    """A request that has no outcome yet.
 
     for each in zk.pending():
         if each.seconds > 1:
@@ -68,15 +71,15 @@ class PendingRequest:
     """
 
     operation: str
-    """What was asked for, as "get_data"."""
+    """The operation, such as "get_data"."""
     path: str
     """The znode it is about; "" where there is none, or several."""
     seconds: float
-    """For how long it has waited: since it was sent, or else for a connection that takes it."""
+    """How long it has waited: for the reply if it was sent, else for a connection."""
     is_sent: bool
     """Whether it was handed to a connection, so that servers may carry it out."""
     session: Session | None
-    """The session it was sent in, or is pinned to; None: it waits, and any session will do."""
+    """The session that it was sent in or is pinned to; None: unsent, and any session will do."""
 
     def __str__(self) -> str:
         since = f"sent {self.seconds:.1f} s ago" if self.is_sent else f"waits {self.seconds:.1f} s"
@@ -84,11 +87,11 @@ class PendingRequest:
 
 
 class NotSent(Exception):  # noqa: N818  (named after what happened)
-    """The connection broke before the request was handed to it: another one may carry it."""
+    """The request was not carried out, so the next connection may send it."""
 
 
 class Pending:
-    """A request that waits for its reply, and the task that waits for both, if it still does."""
+    """A request and, later, its outcome."""
 
     __slots__ = ("_outcome", "_wake", "opcode", "request", "sent_at", "size", "then", "zxid")
 
@@ -98,18 +101,18 @@ class Pending:
         self.opcode = opcode
         self.request = request
         self.then = then
-        """Called with the reply before anything that follows it on the wire is looked at."""
+        """Called with the reply before the reader handles the next frame."""
         self.sent_at = 0.0
         """When it was sent, by the client's clock."""
         self.size = 0
-        """Its bytes, once it was sent."""
+        """The size of its frame in bytes."""
         self.zxid = 0
-        """The last zxid that the client had seen then."""
+        """The last zxid that the client had seen when it sent the request."""
         self._outcome: Reply | Exception | None = None
         self._wake: Callable[[], object] | None = None
 
     async def settled(self) -> None:
-        """Wait until it is settled. When this is cancelled, the reply is ignored once it comes."""
+        """Wait for the outcome. After a cancellation the reply is ignored."""
         if self._outcome is None:
             self._wake = partial(trio.lowlevel.reschedule, trio.lowlevel.current_task())
             try:
@@ -119,12 +122,12 @@ class Pending:
                 self._wake = None
 
     def when_settled(self, function: Callable[[], object] | None) -> None:
-        """Have a function called then, where no task waits; None: nothing is to be done."""
+        """Set the function to call at the outcome, instead of waking a task."""
         self._wake = function
 
     @property
     def reply(self) -> Reply:
-        """The reply that came. Raises the reason why there is none."""
+        """The reply. Raises the reason if there is none."""
         outcome = self._outcome
         if type(outcome) is Reply:
             return outcome
@@ -133,7 +136,7 @@ class Pending:
 
     @property
     def is_settled(self) -> bool:
-        """Whether there is a reply, or will be none."""
+        """Whether the request has an outcome."""
         return self._outcome is not None
 
     @property
@@ -148,7 +151,7 @@ class Pending:
 
     @property
     def error(self) -> int | None:
-        """0, the code of an error, or that of ConnectionLoss when it is lost; None: not settled."""
+        """0, an error code, ConnectionLoss's code for a lost reply, or None without a reply."""
         if isinstance(self._outcome, Reply):
             return self._outcome.error
         return ConnectionLoss.code if self.is_lost else None
@@ -160,13 +163,13 @@ class Pending:
 
     @property
     def ephemerals(self) -> list[str]:
-        """The ephemeral znodes that it makes, those left out that get a number."""
+        """The paths of the ephemeral znodes that the request creates, except sequential ones."""
         parts = getattr(self.request, "operations", (self,))
         made = [part.request for part in parts if isinstance(part.request, CreateRequest)]
         return [request.path for request in made if request.flags == CreateFlag.EPHEMERAL]
 
     def settle(self, outcome: Reply | Exception) -> None:
-        """Give it a reply, or the reason why there will be none."""
+        """Set the outcome: a reply, or the reason why there will be none."""
         self._outcome = outcome
         if self.then is not None and isinstance(outcome, Reply):
             self.then(outcome)
@@ -175,14 +178,11 @@ class Pending:
             wake()
 
     def renew(self) -> None:
-        """Make it as it was before it was sent."""
+        """Clear the outcome, so that the request can be sent again."""
         self._outcome = None
 
     def decoded(self, decode: Decode | None, own: Callable[[str], str]) -> Any:
-        """Return what the reply says; raise the error that it bears.
-
-        own: makes of a path at the servers the one that the error names.
-        """
+        """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
         reply = self.reply
         if reply.error:
             error = refusal(reply.error, self.request, own)
@@ -198,7 +198,7 @@ class Pending:
         return None if record is None else jute.decode(record, reply.body)[0]
 
     def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:
-        """Return how it stands, for somebody to look at."""
+        """Return the request as `zk.pending()` shows it."""
         return PendingRequest(self.opcode.name.lower(), self.path, seconds, is_sent, session)
 
     def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
@@ -211,55 +211,38 @@ class Pending:
 
 
 OUTBOX_BYTES_MAX = 4 * 1024 * 1024
-"""Bytes not yet handed to the connection: a few of the largest requests, many small ones."""
+"""The limit of unwritten bytes: room for a few of the largest requests."""
 
 REPLY_BYTES_MAX = 65 * 1024 * 1024
-"""Requests are limited to a megabyte, lists of names are not: coord answers with 64, ZooKeeper with
-whatever it has. A longer reply breaks the connection."""
+"""A longer reply breaks the connection. coord sends lists of names of up to 64 MiB; ZooKeeper has
+no limit."""
 
 RECEIVE_BYTES = 64 * 1024
 
 UNANSWERED_SECONDS = 2.5
-"""A server that owes a reply and is silent for so long is pinged; after as long again it is given
-up, however long the session lasts. A proxy that has lost its far side keeps the connection open."""
+"""The client pings a server that owes a reply and is silent for this long. After as long again it
+drops the connection, whatever the session timeout: a proxy may have lost its far side."""
 
 SLOWEST_BYTES_PER_SECOND = 32 * 1024
-"""A long request has the time to travel at this rate before its reply is owed."""
+"""A large request gets time to travel at this rate before its reply is due."""
 
 XID_MAX = 0x7FFFFFFF
 """After this one, xids begin at 1 again."""
 
 ORDERED = frozenset(
-    {
-        OpCode.CREATE,
-        OpCode.CREATE2,
-        OpCode.CREATE_CONTAINER,
-        OpCode.CREATE_TTL,
-        OpCode.DELETE,
-        OpCode.SET_DATA,
-        OpCode.SET_ACL,
-        OpCode.MULTI,
-        OpCode.RECONFIG,
-        OpCode.SYNC,
-    }
+    {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.DELETE}
+    | {OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.RECONFIG, OpCode.SYNC}
 )
-"""What only the leader can have answered, and so proves that the session lived there."""
+"""The requests that pass through the leader. Their replies prove that the session lived there."""
 
 _PROVING = ORDERED | {OpCode.PING}
 
 _REFUSALS = (SessionExpired.code, SessionMoved.code)
 
 DECIDED = frozenset(
-    {
-        0,
-        NoNode.code,
-        BadVersion.code,
-        NoChildrenForEphemerals.code,
-        NodeExists.code,
-        NotEmpty.code,
-    }
+    {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
 )
-"""Errors of such requests that no server gives by itself."""
+"""The results of such requests that only the leader can give."""
 
 FAILURES = (
     OSError,
@@ -269,15 +252,15 @@ FAILURES = (
     DecodeError,
     FrameError,
 )
-"""What may go wrong with a connection without anybody being at fault."""
+"""The errors by which a connection fails in normal operation."""
 
 
 class ConnectionBroken(Exception):  # noqa: N818  (named after what happened)
-    """The connection is of no more use."""
+    """The connection is unusable."""
 
 
-def _blame(request: object) -> None:
-    """Raise EncodeError that names the argument to blame, if it is known."""
+def _raise_for_argument(request: object) -> None:
+    """Raise an EncodeError that names the invalid argument, if it can be found."""
     try:
         refuse_odd_request(request)
     except ValueError as error:
@@ -299,18 +282,18 @@ class SessionConnection:
         self.zxid = zxid
         """The last zxid seen; 0: none since the session began."""
         self.session: Session | None = None
-        """The session that is attached to it, once the greeting has told."""
+        """The attached session; None before the handshake."""
         self.lost: str | None = None
         """Why it ended; None while it lives."""
-        self._stream = stream
+        self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
         self._on_event = on_event
         self._on_room = on_room
         self._wire = ClientConnection(REPLY_BYTES_MAX)
         self._xid = 0
-        self._floor = zxid
-        """The zxid of the last reply but those to pings, which may overtake others."""
+        self._last_ordered_zxid = zxid
+        """The zxid of the last reply, not counting pings, which may overtake other replies."""
         self._pending: deque[Pending] = deque()
         self._pings: deque[Pending] = deque()
         self._auths: deque[Pending] = deque()
@@ -321,58 +304,50 @@ class SessionConnection:
         self._is_writing = False
         self._early: list[Any] = []
         self._is_amid_reply = False
-        """Whether a long reply is coming in: nothing else can be heard before its end."""
+        """Whether a long reply is arriving. No other reply can come before its end."""
         self._scope = trio.CancelScope()
         self.heard_at = trio.current_time()
         """When the server was last heard, by Trio's clock."""
         self.refused = ""
-        """Why the server has refused an identity, after which it closes the connection."""
-
-    @property
-    def stream(self) -> trio.abc.Stream:
-        """What leads to the server."""
-        return self._stream
+        """Why the server refused an identity; it then closes the connection."""
 
     async def greet(self, request: ConnectRequest) -> ConnectResponse:
-        """Make the greeting; return the server's."""
-        await self._stream.send_all(self._wire.connect_frame(request))
-        while True:
-            data = await self._stream.receive_some(RECEIVE_BYTES)
-            if not data:
-                text = "the server closed the connection instead of greeting"
-                if request.last_zxid_seen:  # no server of ZooKeeper takes a client back in time
-                    text += (
-                        ": it may lack what this client has seen; where its ensemble is a new one,"
-                        " start this program anew"
-                    )
-                raise ConnectionBroken(text)
-            items = self._wire.receive(bytes(data))
-            if items:
-                response, *self._early = items
-                assert isinstance(response, ConnectResponse)
-                if not request.session_id:  # perhaps of another ensemble, with zxids of its own
-                    self.zxid = self._floor = 0
-                return response
+        """Do the handshake, and return the server's response."""
+        ended = "the server closed the connection instead of greeting"
+        if request.last_zxid_seen:  # a server refuses a client that is ahead of it
+            ended += (
+                ": it may lack what this client has seen; where its ensemble is a new one,"
+                " start this program anew"
+            )
+        response = await self._exchange_first(self._wire.connect_frame(request), ended)
+        assert isinstance(response, ConnectResponse)
+        if not request.session_id:  # a new session, perhaps with another ensemble's zxids
+            self.zxid = self._last_ordered_zxid = 0
+        return response
 
     async def ask_first(self, opcode: OpCode, request: object) -> Reply:
         """Return the reply to a request that must be answered before `run`."""
         self._xid += 1
-        await self._stream.send_all(self._wire.encode_request(self._xid, opcode, request))
-        while not self._early:
-            data = await self._stream.receive_some(RECEIVE_BYTES)
-            if not data:
-                raise ConnectionBroken("the server closed the connection instead of answering")
-            self._early += self._wire.receive(bytes(data))
-        reply = self._early.pop(0)
+        ended = "the server closed the connection instead of answering"
+        frame = self._wire.encode_request(self._xid, opcode, request)
+        reply = await self._exchange_first(frame, ended)
         assert isinstance(reply, Reply), "nothing else was asked for"
         return reply
 
+    async def _exchange_first(self, frame: bytes, ended: str) -> object:
+        await self.stream.send_all(frame)
+        while not self._early:
+            if not (data := await self.stream.receive_some(RECEIVE_BYTES)):
+                raise ConnectionBroken(ended)
+            self._early += self._wire.receive(bytes(data))
+        return self._early.pop(0)
+
     async def aclose(self) -> None:
-        """Close the connection without a word."""
-        await trio.aclose_forcefully(self._stream)
+        """Close the stream, but not the session."""
+        await trio.aclose_forcefully(self.stream)
 
     async def run(self) -> None:
-        """Serve until the connection is lost, which `lost` then tells of."""
+        """Run until the connection is lost; `lost` then has the reason."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
@@ -385,10 +360,10 @@ class SessionConnection:
             await self.aclose()
 
     def drop(self, reason: str) -> None:
-        """End it: nothing is sent any more, and who waits for a reply is told."""
+        """End the connection, and fail all its requests."""
         if self.lost is None:
             self.lost = reason
-        self._scope.cancel()  # Trio may keep this very frame: what is settled is none of it
+        self._scope.cancel()  # Trio may keep this frame, so it must not refer to a request
         self._settle_all()
 
     def _settle_all(self) -> None:
@@ -404,8 +379,8 @@ class SessionConnection:
     def _loss_of(self, pending: Pending) -> ReplyLost:
         if self.session is not None:
             self.session.doubts.update(pending.ephemerals)
-        # Requests are carried out in their order: this one not before what was answered last.
-        lost = ReplyLost(max(pending.zxid, self._floor), self.session)
+        # Requests run in order, so this one ran after the last answered one, if at all.
+        lost = ReplyLost(max(pending.zxid, self._last_ordered_zxid), self.session)
         lost.reason = self.refused
         return lost
 
@@ -423,33 +398,33 @@ class SessionConnection:
 
     @property
     def is_needed(self) -> bool:
-        """Whether its session goes on elsewhere, or something held by it is not given back."""
+        """Whether the session must stay open: it is exported, or has an unreleased hold."""
         session = self.session
         return session is not None and (session.is_exported or bool(session.holds))
 
     def unanswered(self) -> Iterator[PendingRequest]:
-        """Yield the requests that wait for their replies; pings are nobody's request."""
+        """Yield the requests that wait for replies, except pings."""
         now = self._clock()
         for pending in (*self._auths, *self._pending):
             yield pending.seen(now - pending.sent_at, self.session, is_sent=True)
 
     def post(self, pending: Pending) -> None:
-        """Send a request, in the order of the calls; not on a connection that is lost.
+        """Send a request, in call order. The connection must be alive.
 
-        Raise EncodeError for a request that cannot be sent; then nothing has happened.
+        Raises EncodeError, with nothing sent, if the request cannot be encoded.
         """
         xid = self._xid % XID_MAX + 1
         try:
             frame = self._wire.encode_request(xid, pending.opcode, pending.request)
         except EncodeError:
-            _blame(pending.request)
+            _raise_for_argument(pending.request)
             raise
         self._xid = xid
         pending.size = len(frame)
         pending.sent_at = self._clock()
         pending.zxid = self.zxid
         self._pending.append(pending)
-        if len(self._pending) == 1:  # as Nagle has it: others wait for company
+        if len(self._pending) == 1:  # as in Nagle's algorithm: later requests are batched
             frame = self._write_now(frame)
         if frame:
             self._unsent += 1
@@ -465,7 +440,7 @@ class SessionConnection:
         return self._post_aside(self._auths, Xid.AUTH, Pending(OpCode.AUTH, request))
 
     def _post_aside(self, queue: deque[Pending], xid: Xid, pending: Pending) -> Pending:
-        """Send what has a place of its own, and no number."""
+        """Send a request that has a fixed xid and its own queue."""
         frame = self._wire.encode_request(xid, pending.opcode, pending.request)
         pending.sent_at = self._clock()
         pending.zxid = self.zxid
@@ -474,15 +449,15 @@ class SessionConnection:
         return pending
 
     def _write_now(self, frame: bytes) -> bytes:
-        """Write what a socket takes at once, which spares the writer a turn; return the rest."""
-        if self._is_writing or self._outbox or not isinstance(self._stream, trio.SocketStream):
+        """Write what the socket takes now, without waking the writer; return the rest."""
+        if self._is_writing or self._outbox or not isinstance(self.stream, trio.SocketStream):
             return frame
-        if sys.platform == "win32":  # a socket is no descriptor there: its number may be a file's
+        if sys.platform == "win32":  # a socket is no file descriptor there
             return frame
         try:
-            return frame[os.write(self._stream.socket.fileno(), frame) :]
+            return frame[os.write(self.stream.socket.fileno(), frame) :]
         except OSError:
-            return frame  # the writer will see
+            return frame  # the writer will get the error too
 
     def _send(self, frame: bytes) -> None:
         self._outbox.append(frame)
@@ -503,7 +478,7 @@ class SessionConnection:
             self._outbox.clear()
             self._outbox_bytes = self._unsent = 0
             self._is_writing = True
-            await self._stream.send_all(data)
+            await self.stream.send_all(data)
             self._is_writing = False
             self._on_room()
 
@@ -511,7 +486,7 @@ class SessionConnection:
         for item in self._early:
             self._take(item)
         while True:
-            data = await self._stream.receive_some(RECEIVE_BYTES)
+            data = await self.stream.receive_some(RECEIVE_BYTES)
             if not data:
                 raise ConnectionBroken("the server closed the connection")
             self.heard_at = trio.current_time()
@@ -538,7 +513,7 @@ class SessionConnection:
         if item.zxid > 0:
             self.zxid = item.zxid
             if xid >= 0:
-                self._floor = item.zxid
+                self._last_ordered_zxid = item.zxid
         if pending.opcode in _PROVING:
             self._prove(pending, error)
         if not error and self.session is not None and self.session.doubts:
@@ -559,9 +534,9 @@ class SessionConnection:
             self.session.proofs.add(pending.sent_at, ordered=True)
 
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
-        """Give up: the session has ended or has moved, and the request was not carried out.
+        """Drop the connection: the session has expired or moved, and the request did not run.
 
-        What is pinned to the session will not be sent again; all else belongs to no session.
+        The request is sent again, unless it is pinned to a session that has ended.
         """
         pending.settle(NotSent())
         if reply.error == SessionExpired.code:
@@ -571,11 +546,12 @@ class SessionConnection:
         raise ConnectionBroken("the session has moved to another connection")
 
     async def _ping(self) -> None:
-        """Ask for proofs of life often enough, and give up on a server that gives none.
+        """Ask for proofs that the session lives, and drop a server that gives none.
 
-        A third of the timeout without proof asks for one, another third without an answer leaves
-        the last for finding a better server. Where only sync proves, both are halved. Requests
-        that were sent do not count, for their replies may prove nothing.
+        The client pings after a third of the timeout without proof, and drops the connection after
+        another third. That leaves a third to find another server. If a hold needs sync as proof,
+        both times are halved. Other requests in flight do not count: their replies may prove
+        nothing.
         """
         assert self.session is not None
         asked: Pending | None = None
@@ -590,7 +566,7 @@ class SessionConnection:
                 raise ConnectionBroken("the server has fallen silent")
             if any(hold.prove == "sync" for hold in self.session.holds):
                 if asked is not None and not asked.is_settled:
-                    if self._is_served_before(asked, timeout / 6):
+                    if self._is_behind_replies(asked, timeout / 6):
                         continue
                     raise ConnectionBroken("the server has no word from its leader")
                 if self._clock() - self.session.proofs.ordered >= timeout / 6 - almost:
@@ -602,7 +578,7 @@ class SessionConnection:
                 self.post_ping()
 
     async def _expect_replies(self) -> None:
-        """Give up on a connection that leads nowhere: see UNANSWERED_SECONDS."""
+        """Drop a connection whose server is silent: see UNANSWERED_SECONDS."""
         while self.lost is None:
             left = UNANSWERED_SECONDS - self._unanswered_for()
             if left > UNANSWERED_SECONDS / 100:
@@ -612,7 +588,7 @@ class SessionConnection:
             if not self._pings:
                 self.post_ping()
             await trio.sleep(UNANSWERED_SECONDS)
-            await trio.sleep(UNANSWERED_SECONDS / 25)  # after a pause the reader has its turn first
+            await trio.sleep(UNANSWERED_SECONDS / 25)  # after a pause, let the reader run first
             if self.heard_at == heard_at:
                 raise ConnectionBroken("the server has fallen silent")
 
@@ -626,13 +602,13 @@ class SessionConnection:
         return waited - oldest.size / SLOWEST_BYTES_PER_SECOND
 
     def _is_overdue(self, patience: float) -> bool:
-        """Whether a ping has waited for longer than this, with nothing before its reply."""
-        if not self._pings or self._is_served_before(self._pings[0], patience):
+        """Whether a ping has waited longer than `patience`, and not behind other replies."""
+        if not self._pings or self._is_behind_replies(self._pings[0], patience):
             return False
         return self._clock() - self._pings[0].sent_at > patience
 
-    def _is_served_before(self, asked: Pending, patience: float) -> bool:
-        """Whether what stands before its reply is on its way: on a slow network that takes long."""
+    def _is_behind_replies(self, asked: Pending, patience: float) -> bool:
+        """Whether earlier replies are still arriving, which takes long on a slow network."""
         if self._is_amid_reply:
             return True
         if not self._pending or self._pending[0] is asked:
@@ -641,15 +617,15 @@ class SessionConnection:
         return is_behind and trio.current_time() - self.heard_at <= patience
 
 
-# The first words on it: which session it shall have.
+# The handshake.
 
 
 async def attach(
     connection: SessionConnection, session: Session | None, config: ClientConfig, clock: Clock
 ) -> Session | None:
-    """Ask for a session that lives, or for a new one; return it. None: it has ended.
+    """Resume a live session or open a new one, and return it; None if the old one has expired.
 
-    Raise ConnectionBroken where the server has none to give.
+    Raises ConnectionBroken if the server gives no session.
     """
     if session is not None and session.ended is not None:
         session = None
@@ -661,11 +637,10 @@ async def attach(
             raise ConnectionBroken("the server gives no session")
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
-        # `coord migrate` has moved to another ensemble what was ours. One that is new owns nothing.
+        # `coord migrate` has moved our session here: a new session would own no znodes.
         session.id, session.password = response.session_id, response.password or b""
     elif not gives or response.session_id != session.id:
-        # Also where the server gives a new session without a word: nobody must go on in it
-        # believing that it is the old one.
+        # A server may silently give a new session. The client must not take it for the old one.
         session.end("the server has expired the session")
         return None
     session.proofs.timeout = response.timeout_ms / 1000
@@ -674,7 +649,7 @@ async def attach(
 
 
 async def _owns_anything(connection: SessionConnection) -> bool:
-    """Whether there are ephemeral znodes of the session that the greeting gave."""
+    """Whether the connection's session has ephemeral znodes."""
     reply = await connection.ask_first(OpCode.GET_EPHEMERALS, GetEphemeralsRequest("/"))
     return not reply.error and bool(jute.decode(GetEphemeralsReply, reply.body)[0].paths)
 
@@ -682,9 +657,9 @@ async def _owns_anything(connection: SessionConnection) -> bool:
 async def attach_read_only(
     connection: SessionConnection, config: ClientConfig, clock: Clock
 ) -> Session:
-    """Ask a server that has lost its ensemble for a session of its own.
+    """Open a local session on a server without a quorum.
 
-    Raise ConnectionBroken where it is no such server: then it can give a better one.
+    Raises ConnectionBroken if the server is not read-only, and so could give a real session.
     """
     sent_at = clock()
     response = await connection.greet(_request(connection, None, config, read_only=True))
@@ -713,3 +688,34 @@ def _request(
 def _session(response: ConnectResponse, sent_at: float) -> Session:
     proofs = Proofs(response.timeout_ms / 1000, heard=sent_at, ordered=sent_at)
     return Session(response.session_id, response.password or b"", proofs)
+
+
+# The login by SASL comes first on each connection.
+
+SASL: Final = "sasl"
+"""The scheme of a SASL identity; its credential is "user:password"."""
+
+
+async def log_in(connection: SessionConnection, credential: bytes) -> None:
+    """Log in right after the handshake; raise AuthFailed if the server refuses."""
+    user, _, password = credential.decode().partition(":")
+    challenge = await _next_step(connection, b"")
+    try:
+        told, proof = answer(user, password, challenge, os.urandom(32).hex().encode())
+    except ValueError:
+        raise _login_refused("the server takes no passwords by SASL") from None
+    if await _next_step(connection, told) != proof:
+        raise _login_refused("the server does not know the password of this client")
+
+
+async def _next_step(connection: SessionConnection, token: bytes) -> bytes:
+    reply = await connection.ask_first(OpCode.SASL, SaslRequest(token))
+    if reply.error:
+        raise _login_refused("the server refuses the login of this client")
+    return jute.decode(SaslReply, reply.body)[0].token or b""
+
+
+def _login_refused(reason: str) -> AuthFailed:
+    error = AuthFailed("SASL")
+    error.reason = reason
+    return error

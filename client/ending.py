@@ -1,16 +1,15 @@
-"""The end of a process, for the clients that are still connected.
+"""Ends the clients that are still connected when the process exits, and forgets them in a fork.
 
-1. The bodies that other threads still run lose their holds, and get a second to end. A body that
-   ends gives its hold back, as after any loss. From now on a daemon thread that holds nothing
-   pauses at its next call, and so begins no body. The pause has a limit, because an `atexit`
-   handler that runs after the library's may wait for that thread.
-2. The shared clients that hold nothing close their sessions.
-3. A body that goes on must not run beside the next holder. So every other session is closed only
-   when Python has stopped all daemon threads, the library's included: by a finalizer, over a
-   connection that is made beforehand.
+1. Bodies in other threads lose their holds and get 1 s to end. A body that ends releases its hold.
+   From now on a daemon thread without a hold pauses at its next call, so it begins no new body. The
+   pause is limited, because a later `atexit` handler may wait for that thread.
+2. Shared clients without a hold close their sessions.
+3. The other sessions are closed only after Python has stopped all daemon threads, so that no body
+   runs beside the next holder. The library's thread is stopped too by then, so a finalizer closes
+   each session over a connection that was made beforehand.
 
-A worker of `multiprocessing` or Celery ends with `os._exit`, and Python stops no thread before.
-There the third step closes only the sessions that hold nothing.
+A worker of `multiprocessing` or Celery exits with `os._exit` and stops no thread first. There, step
+3 closes only the sessions without a hold.
 """
 
 import atexit
@@ -29,7 +28,6 @@ from weakref import WeakKeyDictionary
 import trio
 
 from coord.client.errors import ClientClosed, LockLost
-from coord.client.forks import FORGETTERS, notice_fork
 from coord.client.session_loop import SessionLoop
 from coord.clock import monotonic
 from coord.wire.connection import ClientConnection
@@ -49,7 +47,7 @@ PAUSE_SECONDS = 3.0
 ENDS = "the process ends"
 
 THREAD_NAME = "coord client"
-"""That of the library's own thread."""
+"""The name of the Trio thread."""
 
 CLOSERS: list[Callable[[], object]] = []
 """Close the shared clients."""
@@ -58,30 +56,56 @@ _CLOSE = (1).to_bytes(4) + OpCode.CLOSE_SESSION.to_bytes(4, signed=True)
 """The request that closes a session: an xid and an opcode."""
 
 _MODULE = sys.modules[__name__]
-"""Python clears only modules that are still referred to, and daemon threads may keep the names."""
+"""Python clears a module's names only while the module is referenced. Without this reference a
+daemon thread could keep the farewells from being finalized."""
 
 
-class Residents:
-    """The clients of this process, and where the bodies of their holds run."""
+# A fork must forget its parent's Trio thread and clients. `os.fork` calls Python's hooks, but a
+# server that forks in C, as uWSGI does, calls none. So the library also compares the process id.
+
+FORGETTERS: list[Callable[[], object]] = []
+"""Called once in each fork."""
+
+_process = os.getpid()
+_forgetting = threading.Lock()
+
+
+def notice_fork() -> None:
+    """Forget the parent's clients, if this process is a fork that has not done so yet."""
+    global _process
+    if _process != os.getpid():
+        with _forgetting:
+            if _process != os.getpid():
+                for forget in FORGETTERS:
+                    forget()
+                _process = os.getpid()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=notice_fork)
+
+
+class ProcessClients:
+    """The clients of this process, and the threads that run the bodies of their holds."""
 
     def __init__(self) -> None:
         self.forget()
 
     def forget(self) -> None:
-        """Have none: a fork leaves them to its parent."""
+        """Start empty. A fork calls this, because its clients belong to the parent."""
         self._clients: dict[SessionLoop, tuple[trio.lowlevel.TrioToken, threading.Thread]] = {}
         self._is_watched = False
         self.runs_in: WeakKeyDictionary[Any, threading.Thread] = WeakKeyDictionary()
-        """By hold: the thread of its body, where that is not the thread of its client."""
+        """Hold -> the thread of its body, if that is not the client's thread."""
         self.ended_by: threading.Thread | None = None
         """The thread that ends the process, once that has begun."""
         self._paused_until = math.inf
         self.news: SimpleQueue[Callable[[], object] | set[threading.Thread]] = SimpleQueue()
-        """For that thread: functions to call, and from each client the threads that it has told."""
+        """For the ending thread: functions to call, and each client's interrupted threads."""
 
     @contextmanager
-    def housing(self, loop: SessionLoop) -> Iterator[None]:
-        """Know of a client while it runs."""
+    def registered(self, loop: SessionLoop) -> Iterator[None]:
+        """Register a client while it runs."""
         notice_fork()
         if not self._is_watched:
             self._is_watched = True
@@ -125,7 +149,7 @@ class Residents:
             self._in_each_client(self._close_if_free)
 
     def _in_each_client(self, step: Callable[[SessionLoop, threading.Thread], Any]) -> None:
-        """Run a step as a task beside each client, and wait for the news of its end."""
+        """Run a step as a task in each client's Trio run, and wait for all of them."""
         clients = 0
         for loop, (token, thread) in self._clients.copy().items():
             if thread is not self.ended_by:
@@ -135,7 +159,7 @@ class Residents:
         self._await_bodies(clients)
 
     async def _close_if_free(self, loop: SessionLoop, _own: threading.Thread) -> None:
-        # Not by a farewell: the client still runs, and would take its session back from that.
+        # No `Farewell` here: the client still runs, and would take its session back.
         loop.is_ending = True
         try:
             if loop.session is not None and not loop.session.holds:
@@ -144,7 +168,7 @@ class Residents:
             self.news.put(set())
 
     async def _end_bodies(self, loop: SessionLoop, own: threading.Thread) -> None:
-        if own.name != THREAD_NAME:  # whose clients later `atexit` handlers may use
+        if own.name != THREAD_NAME:  # later `atexit` handlers may use the Trio thread's clients
             loop.is_ending = True
         holds = [*(loop.session.holds if loop.session else ()), *loop.leases]
         threads = {each: self.runs_in.get(each, own) for each in holds}
@@ -177,17 +201,17 @@ class Residents:
                 thread.join(max(0.0, until - monotonic()))
 
 
-PROCESS = Residents()
+PROCESS = ProcessClients()
 
 
 def _hush(hook: Callable[[Any], object], raised: Any) -> None:
-    """Print no traceback of a thread that has ended as it was told to."""
+    """Print no traceback for a thread that ends with LockLost or ClientClosed at exit."""
     if BaseExceptionGroup("", [raised.exc_value]).split((LockLost, ClientClosed))[1] is not None:
         hook(raised)
 
 
 def _watch_worker() -> None:
-    """Hear of the end of a process that runs no `atexit` handlers."""
+    """Hook into the exit of a worker process, which runs no `atexit` handlers."""
     signal = getattr(sys.modules.get("celery.signals"), "worker_process_shutdown", None)
     if signal is not None:
         signal.connect(PROCESS.end_worker)

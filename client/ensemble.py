@@ -1,4 +1,4 @@
-"""Following the members of the ensemble: which servers there are, as /zookeeper/config has it."""
+"""Follows the ensemble's members in /zookeeper/config."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -14,23 +14,20 @@ from coord.wire.errors import ZooKeeperError
 CONFIG = "/zookeeper/config"
 
 SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
-"""Its host for other servers, that for clients, if it has one of its own, and their port."""
+"""Captures a member's peer host, its client host if given, and its client port."""
 
 _log = LibraryLog("ensemble")
 
 
 def members(text: str) -> Iterator[Address]:
-    """Yield where clients reach the servers that a configuration names.
-
-    One that listens everywhere is reached where the others reach it.
-    """
+    """Yield each member's client address. A wildcard is replaced by the member's peer host."""
     for own, host, port in SERVER.findall(text):
         address = Address.parse(f"{host or own}:{port}")
         yield Address.parse(f"{own}:{port}") if address.is_wildcard else address
 
 
 async def follow(calls: Calls, take: Callable[[list[tuple[str, int]]], None]) -> None:
-    """Hand over the members, at once and after each change, while the client is open."""
+    """Pass the members to `take`, now and after each change, until the client closes."""
     try:
         async for znode in Watch(calls, CONFIG):
             if znode is not None:

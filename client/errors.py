@@ -1,6 +1,6 @@
-"""What the client raises besides the errors that servers send.
+"""The client's own errors, and the reasons that it adds to the servers' errors.
 
-Those have a class for each code, and come out of the call that met them:
+The servers' errors have one class for each code, and the failing call raises them:
 
     try:
         await zk.create("/jobs/7", b"new", ephemeral=True)
@@ -42,44 +42,58 @@ Those have a class for each code, and come out of the call that met them:
 
 # ruff: noqa: N818  (the classes bear the names of what happened)
 
-from collections.abc import Mapping
-from typing import Any
+import re
+import unicodedata
+from collections.abc import Callable, Mapping
+from typing import Any, Final
 
 from coord.client.session import Session
-from coord.wire.errors import ConnectionLoss, NoNode, SessionExpired
+from coord.wire.errors import (
+    AuthFailed,
+    BadArguments,
+    ConnectionLoss,
+    InvalidAcl,
+    NoNode,
+    SessionExpired,
+    Unimplemented,
+    ZooKeeperError,
+    error_for,
+)
+from coord.wire.requests import CreateRequest, CreateTtlRequest
 
 
 class ReplyLost(ConnectionLoss):
-    """The connection broke between a request and its reply: it was carried out, or it was not.
+    """The connection broke between a request and its reply, so the outcome is unknown.
 
-    Operations turn this into an answer or into `OutcomeUnknown`; users do not meet it.
+    Users never see it: operations turn it into a result or into `OutcomeUnknown`.
     """
 
     def __init__(self, zxid: int, session: Session | None) -> None:
         super().__init__("the connection broke before the reply came")
         self.zxid = zxid
-        """What the request did, if anything, bears a greater one than this."""
+        """If the request ran, its zxid is greater than this one."""
         self.session = session
         """The session it was sent in."""
 
 
-class Telling(Exception):
-    """An error that tells more than its text, also where a pool of processes hands it over.
+class PicklableError(Exception):
+    """An error whose attributes survive pickling, as in a process pool.
 
-    Python would make it anew of its text alone, and whoever waits for the pool may wait for ever.
+    By default Python rebuilds an error from its text alone. That fails, and the pool's caller may
+    hang.
     """
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _made_of, (type(self), *self.args), vars(self)
 
 
-def _made_of(cls: type[Telling], *arguments: object) -> Telling:
+def _made_of(cls: type[PicklableError], *arguments: object) -> PicklableError:
     """Return an error with these `args`, as Python makes one before `__init__` runs."""
     return cls.__new__(cls, *arguments)
 
 
-class OutcomeUnknown(Telling, ConnectionLoss):
-    """The reply to a write was lost, and nothing that can be read tells whether it was done.
+class OutcomeUnknown(PicklableError, ConnectionLoss):
+    """The reply to a write was lost, and reading cannot tell whether the write was done.
 
     try:
         await zk.set("/a", b"1")
@@ -100,8 +114,8 @@ class OutcomeUnknown(Telling, ConnectionLoss):
         return self.__cause__.reason if isinstance(self.__cause__, ReplyLost) else ""
 
 
-class NotAllPut(Telling):
-    """Some of many znodes were not put; the others were.
+class NotAllPut(PicklableError):
+    """`put_many` failed for some znodes and wrote the others.
 
     try:
         await zk.put_many({"/rates/1": b"2.5", "/rates/2": bytes(2**21)})
@@ -118,20 +132,20 @@ class NotAllPut(Telling):
 
 
 class Away(ConnectionLoss):
-    """There is no connection, and the client was told not to wait for one, or not for so long.
+    """There is no connection, and when_away="fail" or `connect_timeout` has passed.
 
-    Nothing was sent. The text says of each server that was tried what keeps it from serving.
+    Nothing was sent. The text gives the reason for each server that was tried.
 
-    async with connect("host:2181", when_away="fail") as zk:
-        try:
-            data, _ = await zk.get("/settings")
-        except Away:
-            data = b"{}"
+        async with connect("host:2181", when_away="fail") as zk:
+            try:
+                data, _ = await zk.get("/settings")
+            except Away:
+                data = b"{}".
     """
 
 
 class SessionChanged(SessionExpired):
-    """The session that a request belongs to is over: it was not sent in the one that follows.
+    """The request's session has ended, and the request was not sent in the next one.
 
         async with zk.lock("/locks/nightly") as held:
             try:
@@ -139,7 +153,7 @@ class SessionChanged(SessionExpired):
             except SessionChanged:
                 print("nothing was written")
 
-    `held.client` raises it, where a plain client would go on in a new session without a word.
+    `held.client` raises it where a plain client would silently use the new session.
     """
 
 
@@ -156,7 +170,7 @@ class ClientClosed(Exception):
 
 
 CLOSED = "the client is closed"
-"""The reason of what ends with its client."""
+"""The reason given when a client's close ends a request or a hold."""
 
 
 class ForeignUse(RuntimeError):
@@ -170,11 +184,11 @@ class ForeignUse(RuntimeError):
 
 
 BLOCK_ENDED = "its block has ended"
-"""The reason of `LockLost` where nothing went wrong, but a task asks a hold that was given back."""
+"""The reason of `LockLost` when a task uses a hold after its normal release."""
 
 
-class LockLost(Telling):
-    """A lock or a leadership could not be proved any longer while its body ran.
+class LockLost(PicklableError):
+    """A hold, such as a lock or a leadership, was lost while its body ran.
 
         try:
             async with zk.lock("/locks/nightly") as held:
@@ -182,9 +196,9 @@ class LockLost(Telling):
         except LockLost as lost:
             print(lost.path, lost.token, lost.reason)
 
-    The body was cancelled. What it wrote since may have been written beside another holder's
-    work: that is what `held.token` and `held.guard()` are for. A hold whose block has ended raises
-    it too, for a task that has outlived the block and asks once more.
+    The body was cancelled. Its last writes may have overlapped with the next holder's: `held.token`
+    and `held.guard()` protect against that. A task that uses a hold after its block has ended gets
+    this error too.
     """
 
     def __init__(self, path: str, token: int, reason: str) -> None:
@@ -198,14 +212,14 @@ class LockLost(Telling):
 
 
 class NothingToGuard(LockLost, NoNode):
-    """A guard was wanted of a hold whose block has ended: the hold is over, and its znode goes.
+    """`guard()` was called after the hold's block had ended.
 
-    Whoever prepares for NoNode, with which a guard lets a transaction fail, is prepared for this.
+    It is also a NoNode, the error with which a stale guard fails a transaction.
     """
 
 
 class WouldDeadlock(Exception):
-    """A reader wants to upgrade its lock, and somebody waits already for this reader to leave.
+    """A reader wants to upgrade its lock, but another contender already waits for this reader.
 
         async with zk.read_lock("/locks/table") as reading:
             try:
@@ -218,8 +232,8 @@ class WouldDeadlock(Exception):
     """
 
 
-class StaleToken(Telling):
-    """A fencing token came that is lower than one seen before: its holder has lost its lock.
+class StaleToken(PicklableError):
+    """A fencing token is lower than one seen before: its holder has lost the lock.
 
     fence = Fence(highest=7)
     try:
@@ -234,3 +248,70 @@ class StaleToken(Telling):
         """The token that was refused."""
         self.highest = highest
         """The highest token seen."""
+
+
+# The servers' errors. A reply has only a code, so the client works out the reason.
+
+_FORBIDDEN: Final = {
+    r"[\0-\x1f\x7f-\x9f]": "is a control character",
+    r"[\ud800-\udfff]": "is a surrogate, as Python has for bytes that are no UTF-8",
+    r"[\ue000-\uf8ff]": "is for private use",
+    r"[\ufff0-\uffff]": "is one of Unicode's specials",
+    r"[\U00010000-\U0010ffff]": "is beyond U+FFFF, as most emoji are",
+}
+"""The characters that ZooKeeper allows in no path, and coord neither."""
+_SCHEMES: Final = ("digest", "ip", "sasl", "x509")
+"""The schemes that every server has. ZooKeeper's plugins may add more."""
+
+
+def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperError:
+    """Return a request's error, with a reason or a hint if the client can tell one.
+
+    own: takes the chroot off a path.
+    """
+    full = getattr(request, "path", None)
+    if full is None:
+        return error_for(code)
+    path = own(full)
+    error = error_for(code, path)
+    if code in (BadArguments.code, NoNode.code):
+        error.reason = fault_of_path(full)
+    makes = isinstance(request, CreateRequest | CreateTtlRequest)
+    needed = (path.rpartition("/")[0] or "/") if makes else path
+    if code == NoNode.code and needed == "/" and path != full:
+        chroot = full if path == "/" else full.removesuffix(path)
+        error.add_note(f"the chroot {chroot} is not there; create -p makes it (makepath=True)")
+    if code == Unimplemented.code and isinstance(request, CreateTtlRequest):
+        error.add_note("the servers permit no time to live; those of coord do with `ttl = true`")
+    if code == InvalidAcl.code:
+        error.add_note('it names nobody, or the id "auth" without an identity: see add_auth')
+    return error
+
+
+def fault_of_path(path: str) -> str:
+    """Return why a path is invalid, apart from its slashes; "" if it is valid."""
+    for forbidden, why in _FORBIDDEN.items():
+        if found := re.search(forbidden, path):
+            name = f"U+{ord(found[0]):04X} {unicodedata.name(found[0], '')}".rstrip()
+            way = "escape the name, as with urllib.parse.quote"
+            return f"a path cannot have {found[0]!r} ({name}), which {why}: {way}"
+    for name in path.split("/"):
+        if name in (".", ".."):
+            return f"a path cannot have the name {name!r}: write it in full, from the root"
+    return ""
+
+
+def refused_identity(scheme: str) -> AuthFailed:
+    """Return the error for an identity that a server has refused.
+
+    An unknown scheme is not shown: if the user left the scheme out, that text is part of the
+    secret.
+    """
+    error = AuthFailed("the server refuses a credential of this client")
+    error.reason = (
+        f"its {scheme} identity is not accepted"
+        if scheme in _SCHEMES
+        else "an identity in COORD_AUTH, auth or add_auth has an unknown scheme. For a password the"
+        ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'
+    )
+    return error

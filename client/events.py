@@ -1,9 +1,9 @@
-"""The events of a znode or a subtree one by one, and the gaps between them by name.
+"""The single events of a znode or a subtree, and the gaps between them.
 
-Servers keep no history: what happens while there is no connection makes no event. Such a gap is
-named by `Resynced`. With `fill`, the Stats of the znodes are held, and after a gap those that
-differ make events of their own, by czxid, mzxid and pzxid: what was deleted and made anew differs
-though its version may not. What came and went within the gap leaves its mark on the parent only.
+Servers keep no history, so changes during a disconnection make no events. `Resynced` marks such a
+gap. With `fill`, the client keeps each znode's Stat, compares czxid, mzxid and pzxid after a gap,
+and makes synthetic events. Versions would miss a znode that was deleted and created again. A child
+that came and went within the gap shows only as a change of its parent.
 """
 
 from collections import deque
@@ -33,20 +33,20 @@ class Event:
     """
 
     kind: EventType
-    """Created, deleted, data changed; children changed only without `recursive`, or where children
-    came and went within a gap."""
+    """Created, deleted or data changed. "Children changed" comes only without `recursive`, or if
+    children came and went within a gap."""
     path: str
     """The znode."""
     zxid: int
     """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9."""
     is_synthetic: bool = False
-    """Whether it is no event of a server's, but found by comparing what was before a gap with what
-    is after it. It may repeat an event that was given before the gap."""
+    """Whether the client derived the event by comparing the states before and after a gap. Such an
+    event may repeat one from before the gap."""
 
 
 @frozen
 class Resynced:
-    """Every change from here on comes as an event: now is the time to read what there is.
+    """From now on every change comes as an event. Read the current state now.
 
     async for event in zk.events("/app"):
         if isinstance(event, Resynced):
@@ -92,7 +92,7 @@ class Events(Iteration[Event | Resynced]):
         self._calls.watches.leave(self._stream)
 
 
-class Record(Feed):
+class QueueingFeed(Feed):
     """The Stats of a znode or a subtree, and the events that the consumer has not taken yet."""
 
     takes_pieces = False
@@ -100,12 +100,12 @@ class Record(Feed):
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         super().__init__(calls, path, recursive=recursive, has_data=False)
         self.changed: set[str] = set()
-        """The paths in which what is published differs from what was shown."""
+        """The paths whose published state differs from what the consumer has seen."""
         self.mirror.changed = self.changed
         self.events = EventQueue(path, recursive=recursive)
 
     def stand(self, reply: Reply) -> None:
-        """Begin to follow; what was missed makes a gap."""
+        """Start following, after a gap."""
         super().stand(reply)
         self.events.stand(reply)
 
@@ -132,14 +132,14 @@ class Known(NamedTuple):
 
 
 class FilledEvents(Iteration[Event | Resynced]):
-    """As `Events`; and after a gap, what differs from before makes synthetic events.
+    """Like `Events`, but after a gap the differences come as synthetic events.
 
-    What the consumer was shown follows the events as it takes them. When it has taken all, zxids
-    that did not come with them are taken from the mirror.
+    `_shown` is the state that the consumer knows from the events that it has taken. Once it has
+    taken all, the mirror supplies the zxids that the events lacked.
     """
 
     def __init__(self, calls: Calls, path: str, chroot: str, *, recursive: bool) -> None:
-        self._record = Record(calls, path, recursive=recursive)
+        self._feed = QueueingFeed(calls, path, recursive=recursive)
         super().__init__(calls, path)
         self._own = path[len(chroot) :] or "/"
         self._chroot = chroot
@@ -149,21 +149,21 @@ class FilledEvents(Iteration[Event | Resynced]):
         self._is_behind = False
 
     async def _next(self) -> Event | Resynced:
-        record = self._record
+        feed = self._feed
         while not self._found:
             if self._is_behind:
                 await self._catch_up()
-            elif record.events.is_empty:
-                if record.mirror.is_current:
+            elif feed.events.is_empty:
+                if feed.mirror.is_current:
                     self._follow()
-                await record.work()
+                await feed.work()
             else:
-                change = record.events.take()
+                change = feed.events.take()
                 if change is not None:
                     return self._show(change)
                 self._is_behind = True
-                if record.mirror.is_visited:
-                    record.mirror.begin()  # there were too many events to keep: no one knows which
+                if feed.mirror.is_visited:
+                    feed.mirror.begin()  # the queue overflowed, so the changed paths are unknown
         return self._found.popleft()
 
     def _show(self, change: Change) -> Event:
@@ -184,30 +184,30 @@ class FilledEvents(Iteration[Event | Resynced]):
         return event
 
     async def _catch_up(self) -> None:
-        """Find what differs now from what was shown."""
-        record = self._record
-        while not record.mirror.is_visited:
-            await record.work()
+        """Queue `Resynced` and the differences between the mirror and `_shown`."""
+        feed = self._feed
+        while not feed.mirror.is_visited:
+            await feed.work()
         self._is_behind = False
-        record.events.keep(record.mirror.heard - record.mirror.included)
-        znodes = record.mirror.nodes.znodes
+        feed.events.keep(feed.mirror.heard - feed.mirror.included)
+        znodes = feed.mirror.nodes.znodes
         after = {self._path_of(below): Known.of(znode.stat) for below, znode in znodes.items()}
         self._found.append(Resynced(gap=self._shown is not None))
         if self._shown is not None:
             self._found.extend(differences(self._shown, after, recursive=self._recursive))
         self._shown = after
-        record.changed.clear()
+        feed.changed.clear()
 
     def _follow(self) -> None:
-        """Learn the zxids from what was published: all events that led to it were given."""
+        """Copy zxids from the mirror, all of whose events the consumer has taken."""
         assert self._shown is not None, "there is a gap at the start"
-        znodes = self._record.mirror.nodes.znodes
-        for below in self._record.changed:
+        znodes = self._feed.mirror.nodes.znodes
+        for below in self._feed.changed:
             if below in znodes:
                 self._shown[self._path_of(below)] = Known.of(znodes[below].stat)
             else:
                 self._shown.pop(self._path_of(below), None)
-        self._record.changed.clear()
+        self._feed.changed.clear()
 
     def _path_of(self, below: str) -> str:
         if below == "/":
@@ -215,13 +215,13 @@ class FilledEvents(Iteration[Event | Resynced]):
         return below if self._own == "/" else self._own + below
 
     def _leave(self) -> None:
-        self._record.leave()
+        self._feed.leave()
 
 
 def differences(
     before: Mapping[str, Known], after: Mapping[str, Known], *, recursive: bool
 ) -> Iterator[Event]:
-    """Yield the events that lead from one state to another: first what goes, children first."""
+    """Yield the events that lead from one state to another: deletions first, children first."""
     renewed = {path for path in before.keys() & after if before[path].czxid != after[path].czxid}
     gone = (before.keys() - after.keys()) | renewed
     come = (after.keys() - before.keys()) | renewed

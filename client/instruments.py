@@ -1,4 +1,4 @@
-"""What a client tells of its work, for logs, traces and measurements.
+"""Instruments observe a client, for logs, traces and metrics.
 
     class Slow(Instrument):
         def reply(self, call: Call, error: int | None, seconds: float) -> None:
@@ -7,18 +7,18 @@
 
     async with connect("host:2181", instruments=[Slow()]) as zk: ...
 
-The methods are called in the middle of the work, so they must be quick and cannot wait. One that
-raises is logged, and its instrument is not called again. Without instruments nothing is paid for.
+The client calls the methods inline, so they must be quick and cannot wait. An instrument that
+raises is logged and not called again. A client without instruments pays nothing.
 
-For programs that have no library for figures there are those of `CountingInstrument`:
+`CountingInstrument` serves programs without a metrics library:
 
     counting = CountingInstrument()
     async with connect("host:2181", instruments=[counting]) as zk:
         await zk.exists("/jobs")
         print(counting.counts().requests["exists"].mean_seconds)
 
-Names are in lower case, as in traces. Nothing is counted by path, so the figures stay few. What has
-not come yet is not there: `counts.requests.get("exists", Timing())`.
+Names are in lower case, as in traces. Nothing is counted by path, so the keys stay few. A key is
+missing until its first event: `counts.requests.get("exists", Timing())`.
 """
 
 import enum
@@ -34,7 +34,7 @@ _log = LibraryLog("instruments")
 
 
 class State(enum.Enum):
-    """How a client stands to the servers.
+    """The state of a client's connection and session.
 
     if zk.state is State.CONNECTED:
         await zk.sync()
@@ -43,8 +43,8 @@ class State(enum.Enum):
     CONNECTED = "connected"
     """There is a connection, and a session on it."""
     READ_ONLY = "read only"
-    """There is a connection to a server that has lost its ensemble: it answers reads, and what it
-    tells may be old. The session, if there was one, is not on it, and may end meanwhile."""
+    """The client is connected to a server without a quorum, whose reads may be stale. The client's
+    session is not attached there, and may expire meanwhile."""
     AWAY = "away"
     """There is no connection; the session may live on."""
     EXPIRED = "expired"
@@ -55,7 +55,7 @@ class State(enum.Enum):
 
 @frozen
 class ClientStanding:
-    """How a client stands to the servers, for how long, and why.
+    """A client's state, its duration and its reason.
 
     if zk.standing.seconds > 10 and not zk.standing.is_connected:
         print("no servers:", zk.standing)
@@ -64,19 +64,17 @@ class ClientStanding:
     state: State
     """As `zk.state`."""
     seconds: float
-    """For how long there has been a connection, or none."""
+    """How long the client has been connected, or away."""
     reason: str
-    """Why there is none: what the last attempt met; "" where there is one."""
+    """Why the last attempts to connect failed; "" while connected."""
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a connection, if only to a server that has lost its ensemble."""
+        """Whether the client is connected, even to a read-only server."""
         return self.state in (State.CONNECTED, State.READ_ONLY)
 
     def __str__(self) -> str:
-        return f"{self.state.value} for {self.seconds:.1f} s" + f": {self.reason}" * bool(
-            self.reason
-        )
+        return f"{self.state.value} for {self.seconds:.1f} s: {self.reason}".removesuffix(": ")
 
 
 @frozen(eq=False)
@@ -93,11 +91,11 @@ class Call:
     opcode: OpCode
     """What was asked for."""
     path: str
-    """The znode it is about, as the servers call it; "" where there is none, or several."""
+    """The znode's path with the chroot; "" if there is none, or several."""
 
 
 class Instrument:
-    """Hears of what a client does; every method does nothing until a subclass says what.
+    """Observes a client. Override the methods that you need; by default they do nothing.
 
     class Slow(Instrument):
         def reply(self, call: Call, error: int | None, seconds: float) -> None:
@@ -109,7 +107,7 @@ class Instrument:
     """
 
     def request(self, call: Call) -> None:
-        """Hear of a request: in the task that makes it, before it is sent.
+        """Observe a request, in the calling task, before the request is sent.
 
             def request(self, call: Call) -> None:
                 self.span[call] = tracer.start(call.opcode.name)
@@ -118,15 +116,15 @@ class Instrument:
         """
 
     def reply(self, call: Call, error: int | None, seconds: float) -> None:
-        """Hear of its outcome: 0, the code of an error, or None when nobody waits for it any more.
+        """Observe the outcome: 0, an error code, or None if the caller has given up.
 
-        ConnectionLoss.code: the connection broke before the reply came. `seconds` from request on.
+        ConnectionLoss.code means that the reply was lost. `seconds` counts from `request` on.
 
         call: as `request` was told.
         """
 
     def watch(self, kind: EventType, path: str) -> None:
-        """Hear of a change that a server tells of, of a znode as the servers call it.
+        """Observe a watch event. The path includes the chroot.
 
             def watch(self, kind: EventType, path: str) -> None:
                 events.count(kind.name)
@@ -136,7 +134,7 @@ class Instrument:
         """
 
     def state(self, state: State) -> None:
-        """Hear that the client stands otherwise to the servers than before.
+        """Observe a change of the client's state.
 
             def state(self, state: State) -> None:
                 connected.set(state is State.CONNECTED)
@@ -145,7 +143,7 @@ class Instrument:
         """
 
     def lock_waited(self, path: str, token: int, seconds: float) -> None:
-        """Hear that a lock, or whatever else is held, was got after so long; path as asked for.
+        """Observe that a hold was acquired. The path is as the caller gave it.
 
             def lock_waited(self, path: str, token: int, seconds: float) -> None:
                 waits.record(seconds, path)
@@ -155,7 +153,7 @@ class Instrument:
         """
 
     def lock_held(self, path: str, token: int, seconds: float) -> None:
-        """Hear that it is given back after so long.
+        """Observe that a hold was released.
 
             def lock_held(self, path: str, token: int, seconds: float) -> None:
                 holds.record(seconds, path)
@@ -166,7 +164,7 @@ class Instrument:
         """
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:
-        """Hear that it could not be proved any longer, or was taken away.
+        """Observe that a hold was lost.
 
             def lock_lost(self, path: str, token: int, reason: str) -> None:
                 alert(f"{path} (token {token}): {reason}")
@@ -253,14 +251,14 @@ class LogInstrument(Instrument):
 
 @frozen
 class Timing:
-    """How often something took time, and how much in all.
+    """A count of durations, and their sum.
 
     waits = Timing(count=4, seconds=2.0)
     assert waits.mean_seconds == 0.5
     """
 
     count: int = 0
-    """How often."""
+    """The number of durations."""
     seconds: float = 0.0
     """The sum of all times."""
 
@@ -270,13 +268,13 @@ class Timing:
         return self.seconds / self.count if self.count else 0.0
 
     def plus(self, seconds: float) -> "Timing":
-        """Return this and one more. For the client's own use."""
+        """Return a copy with one more duration. For the client's own use."""
         return Timing(self.count + 1, self.seconds + seconds)
 
 
 @frozen
 class Counts:
-    """What a client has done since its beginning; an object that does not change.
+    """An immutable copy of a `CountingInstrument`'s figures.
 
     counting = CountingInstrument()
     async with connect("host:2181", instruments=[counting]) as zk:
@@ -288,29 +286,29 @@ class Counts:
     """
 
     requests: Mapping[str, Timing]
-    """By operation, as "get_data": requests that were answered, or lost with their connection, and
-    the time from the call to that."""
+    """By operation, such as "get_data": the requests that were answered or lost, and their
+    durations."""
     errors: Mapping[str, int]
     """By operation: how many of these met an error, or were lost."""
     given_up: int
-    """Requests that were cancelled before their outcome was known, or could not be sent; these are
-    in no other figure."""
+    """Requests that were cancelled before their outcome, or could not be sent. No other figure
+    counts them."""
     under_way: int
     """Requests that wait for their outcome now, or for a connection."""
     events: Mapping[str, int]
-    """By kind, as "node_created": changes that servers told of to watches."""
+    """By kind, such as "node_created": the watch events."""
     states: Mapping[str, int]
-    """By state, as "connected": how often the client came to it."""
+    """By state, such as "connected": how often the client entered it."""
     lock_waits: Timing
-    """Whatever can be held: how often it was got, and how long that took."""
+    """The holds that were acquired, and the waits for them."""
     lock_holds: Timing
-    """How often it was given back, and for how long it was held."""
+    """The holds that were released, and how long they lasted."""
     lock_losses: int
-    """How often it was lost."""
+    """The holds that were lost."""
 
 
 class CountingInstrument(Instrument):
-    """Counts; costs little, and holds no more than one figure for each kind of thing.
+    """Counts requests, events, states and holds, cheaply and in constant memory.
 
     counting = CountingInstrument()
     async with connect("host:2181", instruments=[counting]) as zk:

@@ -1,7 +1,7 @@
 """The loggers of this library: `coord.client` and those below it.
 
-Programs have also configured them as `client` and those below it, the library's former name. So a
-line goes up two branches of Python's tree of loggers, which meet at the root.
+Programs may configure them under the library's former name, `client`, too. So a line goes up two
+branches of Python's logger tree, which meet at the root.
 
 Rules
 

@@ -1,20 +1,19 @@
-"""What became of a write whose reply was lost, as far as reading can tell.
+"""Finds out by reading whether a write was done after its reply was lost.
 
-Before anything is read, a sync makes sure that whatever the old connection still carried has been
-carried out or refused by the server that is read from. Then two zxids decide most cases: the last
-one seen before the write can have been carried out, and that of the last change. What has not
-changed since then was not changed by the write, so it may be sent again; a znode that is older has
-been there all the time.
+The client first syncs, so the new server has applied or refused all requests of the old connection.
+Then it compares two zxids: the last one seen before the write, and that of the znode's last change.
+If the znode has not changed since, the write did not run and may be sent again. If the znode was
+created earlier, it has existed all the time.
 
-Nothing tells who made a change, but for ephemeral znodes: they name their session, though not the
-task. Where several requests of one session may have made the same one, nobody knows which it was.
-Two tasks are never both told that theirs did: what one was told before the other's loss is older
-than that, and what one was told or lost since then is counted: see `Session.doubts`. Another client
-that wrote the same bytes, expecting the same version, cannot be told from ourselves, and
-taking its success for ours would count two increments as one. Callers for whom that makes no
-difference say `idempotent`: then it is enough that the znode is as they wanted it.
+A znode does not record who changed it. Another client may have written the same bytes with the same
+expected version, and taking its success for ours would count two increments as one. A caller that
+does not care passes `idempotent`: then the wanted state is enough.
 
-Each function returns None when the write was certainly not carried out and shall be sent again.
+An ephemeral znode records its session, but not the task. `Session.doubts` counts the requests of a
+session that may have created it, so two tasks are never both told that they did. A create that was
+answered before the other's loss has an older zxid; later ones are counted.
+
+Each function returns None if the write certainly did not run and is to be sent again.
 """
 
 from collections import Counter
@@ -25,7 +24,7 @@ from functools import partial
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
 from coord.client.session import Session
-from coord.client.znodes import Stat
+from coord.client.znodes import Stat, parent_of
 from coord.wire.errors import (
     BadVersion,
     NoAuth,
@@ -38,10 +37,10 @@ from coord.wire.errors import (
 
 @contextmanager
 def unless_away(operation: str, path: str, lost: ReplyLost) -> Iterator[None]:
-    """Raise OutcomeUnknown when nothing can be read within this block.
+    """Raise OutcomeUnknown if the reads in this block fail.
 
-    That a server refuses to be asked, as one that has lost its ensemble does, says nothing of the
-    write. What says something of it goes on.
+    A refused read, as from a read-only server, says nothing about the write. Errors that do decide
+    the write pass through.
     """
     try:
         yield
@@ -60,7 +59,7 @@ async def created(
     owner: Session | None,
     idempotent: bool,
 ) -> tuple[str, Stat] | None:
-    """Decide a create under a name of its own; `owner` is the session of an ephemeral znode."""
+    """Decide a create with a fixed name; `owner` is the session of an ephemeral znode."""
     calls = calls.plain
     unknown = partial(OutcomeUnknown, "create", calls.user_path(path))
     await calls.sync(owner)
@@ -70,7 +69,7 @@ async def created(
         except NoAuth:
             raise unknown() from lost
         except NoNode:
-            parent = await calls.exists(path.rpartition("/")[0] or "/", session=owner)
+            parent = await calls.exists(parent_of(path), session=owner)
             if idempotent or (parent is not None and parent.pzxid <= lost.zxid):
                 return None
             raise unknown() from lost
@@ -89,7 +88,7 @@ async def created(
 
 @contextmanager
 def _doubting(owner: Session | None, path: str) -> Iterator[None]:
-    """Take one doubt off an ephemeral znode, unless it remains unknown what became of a create."""
+    """Remove one doubt about an ephemeral znode if the block decides the create."""
     is_known = False
     try:
         yield
@@ -111,10 +110,10 @@ async def created_sequential(
     owner: Session | None,
     idempotent: bool,  # noqa: ARG001  (no other's znode has an equal effect)
 ) -> tuple[str, Stat] | None:
-    """Decide a create that the server numbers: no name, so nothing to look for."""
+    """Decide a sequential create. Its name is unknown, so only the parent can tell."""
     calls = calls.plain
     await calls.sync(owner)
-    parent = await calls.exists(path.rpartition("/")[0] or "/", session=owner)
+    parent = await calls.exists(parent_of(path), session=owner)
     if parent is None or parent.pzxid > lost.zxid:
         raise OutcomeUnknown("create", calls.user_path(path)) from lost
     return None
@@ -129,10 +128,10 @@ async def created_marked(
     owner: Session | None,
     idempotent: bool,
 ) -> tuple[str, Stat] | None:
-    """Decide a create under a name, number apart, which holds what nobody else has.
+    """Decide a create whose name has a unique marker.
 
-    If it is not there, somebody may have deleted it already, as a worker who takes from a queue:
-    then only a parent that has not changed says that it was never made.
+    A missing znode may have been deleted already, as by a queue's worker. Only an unchanged parent
+    proves that the create did not run.
     """
     calls = calls.plain
     unknown = partial(OutcomeUnknown, "create", calls.user_path(path))
@@ -155,7 +154,7 @@ async def created_marked(
 async def put(
     calls: Calls, path: str, data: bytes, lost: ReplyLost, *, idempotent: bool
 ) -> Stat | None:
-    """Decide a create or a set of which either will do: the znode has the data, or it was done."""
+    """Decide a put, which is a create or a set."""
     calls = calls.plain
     await calls.sync()
     try:
@@ -172,9 +171,9 @@ async def put(
 
 
 async def _was_never_there(calls: Calls, path: str, lost: ReplyLost) -> bool:
-    """Whether a znode that is missing was not there in between either, as its ancestors tell."""
-    while (parent := await calls.exists(path := path.rpartition("/")[0] or "/")) is None:
-        if path == "/":  # the chroot of a server that has none
+    """Whether the nearest existing ancestor proves that a missing znode was never created."""
+    while (parent := await calls.exists(path := parent_of(path))) is None:
+        if path == "/":  # even the root is missing: the server lacks the chroot
             return False
     return parent.pzxid <= lost.zxid
 
@@ -211,10 +210,9 @@ async def replaced(
 
 
 async def permitted(calls: Calls, path: str, version: int, lost: ReplyLost) -> None:
-    """Decide a change of permissions; raise OutcomeUnknown unless it was certainly not made.
+    """Decide an ACL change; raise OutcomeUnknown unless it certainly did not run.
 
-    Nothing tells when the ACL of a znode has changed but the number of changes, and that only in a
-    znode that has been there all the time.
+    An ACL has no zxid, only a version, which tells only if the znode has existed all the time.
     """
     calls = calls.plain
     await calls.sync()

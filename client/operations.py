@@ -1,15 +1,13 @@
-"""What can be asked of the servers, under kazoo's names.
+"""The operations on znodes, under kazoo's names.
 
-Every method waits while there is no connection; the caller's cancel scope says for how long. (With
-when_away="fail" it raises `Away` instead.) A request whose reply was lost is repeated, decided by
-reading, or raises `OutcomeUnknown`: see `client.lost_replies`. With `idempotent=True` an equal
-effect of somebody else's write will do. A path that cannot be one raises ValueError before anything
-is sent, and so does what is too large for a request: about a million bytes. Besides the errors
-named, every method may raise NoAuth, and every write QuotaExceeded, or NotReadOnly while `state` is
-READ_ONLY.
+Every method waits for a connection until the caller's cancel scope ends, or raises `Away` with
+when_away="fail". After a lost reply it repeats the request, finds the outcome by reading, or raises
+`OutcomeUnknown`: see `client.lost_replies`. With `idempotent=True`, another client's write with the
+same effect counts as success. An invalid path, or a request over about a million bytes, raises
+ValueError before anything is sent. Every method may raise NoAuth. Every write may raise
+QuotaExceeded, or NotReadOnly while `state` is READ_ONLY.
 """
 
-import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -26,7 +24,7 @@ from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
 from coord.client.parallel import for_each
 from coord.client.transactions import Batch, Snapshot, Transaction
 from coord.client.waiting import waiting_for
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import Stat, Znode, new_marker
 from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.records import Acl
@@ -44,7 +42,7 @@ from coord.wire.requests import (
 )
 
 CONFIG = "/zookeeper/config"
-"""Where the servers tell of their configuration, with and without a chroot."""
+"""The znode with the ensemble's configuration; the chroot does not apply."""
 
 PUT_AT_ONCE = 500
 """How many znodes of `put_many` are under way."""
@@ -116,15 +114,15 @@ class Operations:
             path = await zk.create("/jobs/job-", b"...", sequence=True, marked=True)
 
         value: its data.
-        acl: who may do what; None: everybody everything.
-        ephemeral: it goes with the session.
+        acl: the permissions; None: OPEN_ACL.
+        ephemeral: the servers delete it when the session ends.
         sequence: a number is appended; the path may then end with a slash.
         makepath: missing ancestors are created, with the same ACL.
         container: the servers delete it when its last child has gone.
         ttl: in seconds; the servers delete it when it has no children and was not set for so long.
-        idempotent: True: it is enough that the znode is as you want it, whoever did it.
-        marked: what nobody else has is put before its name, so that it is found again when the
-            reply is lost; without, a numbered znode then is OutcomeUnknown.
+        idempotent: after a lost reply, accept another client's write with the same effect.
+        marked: prefix the name with a unique marker, by which the client finds the znode after a
+            lost reply. Without it, a sequential create may then raise OutcomeUnknown.
 
         Raises NodeExists, NoNode (no parent), NoChildrenForEphemerals, InvalidAcl, Unimplemented
         (no ttl at these servers), SessionExpired (it was ephemeral, and its session has ended).
@@ -132,7 +130,7 @@ class Operations:
         refuse_odd_flags(
             makepath=makepath, include_data=include_data, idempotent=idempotent, marked=marked
         )
-        marker = f"_c_{uuid.uuid4()}-" if marked else ""
+        marker = f"_c_{new_marker(dashes=True)}-" if marked else ""
         parent, _, name = self._full(path, sequence=sequence).rpartition("/")
         full = f"{parent}/{marker}{name}"
         flag = create_flag(
@@ -169,7 +167,7 @@ class Operations:
             await zk.ensure_path("/a/b/c")
 
         path: the znode.
-        acl: who may do what; None: everybody everything.
+        acl: the permissions; None: OPEN_ACL.
 
         Raises InvalidAcl.
         """
@@ -189,8 +187,8 @@ class Operations:
 
         path: the znode.
         value: its data.
-        acl: who may do what with what is created; None: everybody everything.
-        idempotent: True: it is enough that the znode is as you want it, whoever did it.
+        acl: the ACL of the znodes that are created; None: OPEN_ACL.
+        idempotent: after a lost reply, accept another client's write with the same effect.
 
         Raises NoChildrenForEphemerals, InvalidAcl.
         """
@@ -211,11 +209,10 @@ class Operations:
             await zk.put_many(rates, progress=lambda done, total: print(done, "of", total))
 
         acl: as for `put`.
-        progress: is called now and then, and at the end, with how many were dealt with, and of how
-            many.
+        progress: called after each 500 znodes and at the end, with the number done and the total.
 
-        It is enough that each is as you want it, as with `idempotent=True`. One that fails hinders
-        no other: raises NotAllPut at the end, with the errors.
+        Each put is idempotent. A failure does not stop the others: NotAllPut is raised at the end,
+        with all errors.
         """
         acls = acls_of(acl)
         wanted = [(self._full(path), data) for path, data in data_by_path(znodes).items()]
@@ -234,15 +231,14 @@ class Operations:
     async def delete(
         self, path: str, version: int = -1, *, recursive: bool = False, idempotent: bool = False
     ) -> None:
-        """Delete a znode, with `recursive` all below it too: then it need not be there at all.
+        """Delete a znode. With `recursive`, delete its subtree; a missing znode is then no error.
 
             data, stat = await zk.get("/a")
             await zk.delete("/a", stat.version)
 
         path: the znode.
-        version: the one it must have; -1 for any. With `recursive` it is looked at before anything
-            is deleted.
-        idempotent: True: it is enough that the znode is as you want it, whoever did it.
+        version: the expected version; -1 for any. With `recursive` it is checked first.
+        idempotent: after a lost reply, accept another client's write with the same effect.
 
         Raises NoNode, BadVersion, NotEmpty.
         """
@@ -268,7 +264,7 @@ class Operations:
                 return
 
     async def _delete_all(self, full: str) -> None:
-        """Delete what has no children; what is refused comes again after its children."""
+        """Delete a subtree. A znode that is not empty is tried again after its children."""
         left = [[full]]
         while left:
             refused: list[str] = []
@@ -319,14 +315,14 @@ class Operations:
     async def set(
         self, path: str, value: bytes, version: int = -1, *, idempotent: bool = False
     ) -> Stat:
-        """Replace the data of a znode, if it has this version; -1: whichever. Return its Stat.
+        """Replace a znode's data if it has this version, -1 for any. Return its Stat.
 
             data, stat = await zk.get("/a")
             await zk.set("/a", data + b"!", stat.version)
 
         path: the znode.
         value: its data.
-        idempotent: True: it is enough that the znode is as you want it, whoever did it.
+        idempotent: after a lost reply, accept another client's write with the same effect.
 
         Raises NoNode, BadVersion.
         """
@@ -344,7 +340,7 @@ class Operations:
                     return stat
 
     async def sync(self, path: str = "/") -> str:
-        """Wait until the server has all that was written before, by anybody; return the path.
+        """Wait until the server has applied all earlier writes of all clients; return the path.
 
         await zk.sync()
         data, _ = await zk.get("/a")  # no older than the sync
@@ -447,7 +443,7 @@ class Operations:
         return list(reply.acl or ()), Stat.of(reply.stat)
 
     async def set_acls(self, path: str, acls: Sequence[Acl], version: int = -1) -> Stat:
-        """Replace the ACL of a znode, if its ACL has this version; -1: whichever.
+        """Replace a znode's ACL if the ACL has this version, -1 for any.
 
             mine = Acl(Permission.ALL, Id("auth", ""))
             await zk.set_acls("/a", [mine], stat.aversion)
@@ -477,7 +473,7 @@ class Operations:
         scheme: as "digest".
         credential: as "user:password".
 
-        Raises AuthFailed; the connection is made anew then.
+        Raises AuthFailed; the client then reconnects.
         """
         secret = credential.encode() if isinstance(credential, str) else credential
         with waiting_for("a server to answer add_auth", self._calls.loop):
@@ -513,9 +509,13 @@ class Operations:
 
             await zk.reconfig(joining="server.4=host:2888:3888:participant;2181", leaving="1")
 
-        joining: lines of the configuration, with commas between them; leaving: ids; new_members:
-        all lines, instead of either. from_config: the version it must have; -1 for any. Raises
-        ReconfigDisabled, NoAuth, BadVersion, NewConfigNoQuorum, ReconfigInProgress, BadArguments.
+        joining: lines of the configuration, separated by commas.
+        leaving: the ids of members.
+        new_members: all lines, instead of `joining` and `leaving`.
+        from_config: the expected version of the configuration; -1 for any.
+
+        Raises ReconfigDisabled, NoAuth, BadVersion, NewConfigNoQuorum, ReconfigInProgress and
+        BadArguments.
         """
         request = ReconfigRequest(joining, leaving, new_members, from_config)
         try:
@@ -524,17 +524,18 @@ class Operations:
             raise OutcomeUnknown("reconfig", CONFIG) from lost
         return znode
 
-    # Watches, as the server has them. To hear of changes, iterate over `watch` or `events`.
+    # The server's watches. To get changes, iterate over `watch` or `events` instead.
 
     async def add_watch(self, path: str, *, recursive: bool = False) -> None:
-        """Set a persistent watch on this connection, as long as it lasts.
+        """Set a persistent watch, which ends with this connection.
 
             await zk.add_watch("/app", recursive=True)
 
-        Its events are told to instruments only; `events` iterates over them, and sets it by itself.
+        Only instruments see its events. To iterate over events use `events`, which sets its own
+        watch.
 
         path: the znode.
-        recursive: whether also for all below it.
+        recursive: whether to watch all descendants too.
         """
         refuse_odd_flags(recursive=recursive)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
@@ -551,7 +552,7 @@ class Operations:
                 await zk.add_watch("/app")
 
         path: the znode.
-        kind: of which kind; any, if not said otherwise.
+        kind: the type of watch; any by default.
         """
         try:
             await self._requests.read(
@@ -568,7 +569,7 @@ class Operations:
             await zk.remove_watches("/app", WatcherType.ANY)
 
         path: the znode.
-        kind: of which kind; any, if not said otherwise.
+        kind: the type of watch; any by default.
         """
         request = RemoveWatchesRequest(self._full(path), kind)
         try:

@@ -1,4 +1,4 @@
-"""Much of one kind, so many at a time."""
+"""Runs many requests with bounded concurrency."""
 
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
@@ -8,11 +8,11 @@ import trio
 Item = TypeVar("Item")
 
 AT_ONCE = 200
-"""How many requests of one call are under way: enough for a server far away, few beside others'."""
+"""The requests of one call in flight: enough for a distant server, yet fair to other calls."""
 
 
 async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[Item]) -> None:
-    """Do something with each, `AT_ONCE` at a time; the first error ends it, and comes out."""
+    """Run `work` on each item, `AT_ONCE` at a time. The first error ends all and is raised."""
     left = iter(items)
     errors: list[Exception] = []
 

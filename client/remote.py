@@ -1,12 +1,12 @@
-"""Objects of the Trio thread, as other threads and event loops have them.
+"""Proxies through which threads and event loops use the objects of the Trio thread.
 
-An object that does anything with Trio stays in its thread. Others get one of a class of the same
-name and with the same methods, made from the class itself, so an operation is written once:
+A proxy class is generated from the real class, with the same name and methods, so each operation is
+written once:
 
-1. What is a coroutine there is a call here; what opens a block there opens one here.
-2. Other methods and properties are asked in the thread, which takes no time there, but for those
-   IN_PLACE, which only read, or fill what belongs to the caller.
-3. What has no method that waits, as a Znode, is a value and is handed over as it is.
+1. A coroutine becomes a call, and a context manager becomes a block.
+2. Other methods and properties run briefly in the Trio thread. Those of IN_PLACE and COLLECTORS run
+   in the caller, because they only read, or fill the caller's own object.
+3. An object without async methods, such as a Znode, is a value and needs no proxy.
 """
 
 import inspect
@@ -29,28 +29,29 @@ from coord.client import Answer, Batch, Cache, Client, Snapshot, Transaction
 from coord.client.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 
 Make = Callable[[], Any]
+Work = Callable[[], Awaitable[Any]]
 
 READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
     Client.get: Batch.get,
     Client.exists: Batch.exists,
 }
-"""What is asked for most, and can be sent without a task."""
+"""The most frequent reads, which are sent without a task."""
 
 COLLECTORS = (Batch, Snapshot, Transaction)
-"""What belongs to who fills it."""
+"""Objects that only their caller fills."""
 
 IN_PLACE = frozenset({Cache.__getitem__, Cache.__iter__, Cache.__len__, Cache.children})
-"""What is called often, and looks at one thing at one moment."""
+"""Frequent methods that read one thing atomically."""
 
 PROTOCOLS = frozenset(
     {"__getitem__", "__len__", "__contains__", "__iter__"}
     | {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
 )
-"""What else a class may have."""
+"""The special methods that a proxy forwards."""
 
 
 def is_remote(cls: type) -> bool:
-    """Whether objects of a class stay in the thread."""
+    """Whether the objects of a class need a proxy."""
     return (
         cls.__module__.startswith("coord.client.")
         and not issubclass(cls, Answer)
@@ -59,7 +60,7 @@ def is_remote(cls: type) -> bool:
 
 
 class Remote:
-    """Stands for an object that lives in the thread."""
+    """The proxy of an object in the Trio thread."""
 
     _flavour: ClassVar["Flavour"]
 
@@ -80,7 +81,7 @@ class Remote:
 
 
 def _in_thread(value: Any) -> Any:
-    """Return what the thread has for something of the program."""
+    """Unwrap a proxy; return other values unchanged."""
     return value._target if isinstance(value, Remote) else value
 
 
@@ -91,50 +92,38 @@ def _stop(remote: Remote) -> None:
 
 
 class Flavour(ABC):
-    """How a kind of program calls, and what its blocks are."""
+    """How threads, or asyncio tasks, make calls and enter blocks."""
 
-    def __init__(self) -> None:
+    names: ClassVar[dict[str, str]] = {}
+    """The special methods that have another name in this flavour."""
+
+    def __init__(self, block: type, inside: type) -> None:
+        self._block = block
+        """The class of blocks, which are entered and left in the Trio thread."""
+        self._inside = inside
+        """The class of bodies that run in the caller. `run` takes a function and arguments."""
         self._classes: dict[type, type[Remote] | None] = {}
 
     @abstractmethod
-    def call(
-        self,
-        remote: Remote,
-        function: Callable[[], Awaitable[Any]],
-        make: Callable[..., Errand] = Errand,
-    ) -> Any:
-        """Run it in the thread, and give back what it returns.
+    def call(self, remote: Remote, function: Work, make: Callable[..., Errand] = Errand) -> Any:
+        """Run a function in the Trio thread, and give the caller its result.
 
-        remote: whose function it is; kept meanwhile, for an iteration that is dropped ends.
+        remote: the proxy, kept alive during the call because a dropped iteration stops.
         """
 
-    @abstractmethod
-    def block(
-        self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
-    ) -> Any:
-        """Return a context manager that is entered and left in the thread."""
-
-    @abstractmethod
-    def inside(self, thread: TrioThread) -> Any:
-        """Return a body that runs here: its `run` takes a function and arguments."""
-
-    @abstractmethod
-    def name(self, name: str) -> str:
-        """Return what a method of Trio's protocols is called here."""
-
     def explain(self, text: str | None) -> str | None:
-        """Return the documentation of what is called so, as it is written here."""
+        """Adapt a docstring to this flavour."""
         return text
 
     def wrap(self, value: Any, thread: TrioThread) -> Any:
-        """Return what the program gets for something of the thread."""
+        """Return the proxy of an object, or the object itself if it is a value."""
         if type(value) is tuple:
             return tuple(self.wrap(each, thread) for each in value)
         remote = self.remote_class(type(value))
         return value if remote is None else remote(value, thread)
 
     def remote_class(self, cls: type) -> type[Remote] | None:
-        """Return the class of what stands for objects of a class; None for values."""
+        """Return the proxy class of a class; None for values."""
         if cls not in self._classes:
             self._classes[cls] = self._make_class(cls) if is_remote(cls) else None
         return self._classes[cls]
@@ -151,7 +140,7 @@ class Flavour(ABC):
                     self._method(cls, member.fget), doc=self.explain(member.__doc__)
                 )
             elif inspect.isfunction(member):
-                members[self.name(name)] = self._method(cls, member)
+                members[self.names.get(name, name)] = self._method(cls, member)
         if issubclass(cls, AsyncIterator):
             members["__del__"] = _stop
         if hasattr(cls, "__class_getitem__"):  # for annotations, as Typed[Flags]
@@ -181,7 +170,7 @@ class Flavour(ABC):
         return method
 
     def _call(self, remote: Remote, function: "partial[Any]") -> Any:
-        """Send it into the thread; functions that it is given come back to run here."""
+        """Run a coroutine in the Trio thread. Its callback arguments run in the caller."""
         read = READS.get(function.func)
         if read is not None and type(remote._target) is Client:
             batch = remote._target.batch()
@@ -195,13 +184,13 @@ class Flavour(ABC):
         return self.call(remote, given)
 
     def _visitor(self, thread: TrioThread, given: Any) -> Any:
-        """Return instead of a function what has it run here when the thread calls it."""
+        """Wrap a callback so that it runs in the caller when the Trio thread calls it."""
         if not callable(given) or isinstance(given, type):
-            # What an iterator yields may come from here, too.
+            # Consume an iterator here, because its code belongs to the caller.
             return list(given) if isinstance(given, Iterator) else given
 
         async def visit(*arguments: Any) -> Any:
-            inside = self.inside(thread)
+            inside = self._inside(thread)
             HOME.get()(Visit(partial(inside.run, given, arguments), inside.body))
             return await inside.body.run()
 
@@ -212,10 +201,10 @@ class Flavour(ABC):
             name: self.beside(each) if callable(each) else each
             for name, each in function.keywords.items()
         }
-        return self.block(remote._thread, partial(function, **options))
+        return self._block(remote._thread, partial(function, **options))
 
     def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return what calls a function of the program from the thread, while a block runs."""
+        """Wrap a callback that the Trio thread calls while a block runs."""
         return function
 
     def _do(self, remote: Remote, function: Make) -> Any:
@@ -223,7 +212,7 @@ class Flavour(ABC):
 
     def _ask(self, remote: Remote, function: Make) -> Any:
         def settled() -> Any:
-            made = function()  # a view of what changes in the thread is of no use elsewhere
+            made = function()  # a view is copied: the Trio thread goes on changing it
             return list(made) if isinstance(made, ItemsView | KeysView | ValuesView) else made
 
         result = remote._thread.ask(settled)
@@ -231,7 +220,7 @@ class Flavour(ABC):
 
     @contextmanager
     def _open_at_once(self, remote: Remote, function: Make) -> Iterator[Any]:
-        """Enter and leave what does not wait for anything."""
+        """Enter and leave a synchronous context manager in the Trio thread."""
         ask = remote._thread.ask
         manager: AbstractContextManager[Any] = ask(function)
         value = ask(manager.__enter__)

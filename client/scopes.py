@@ -1,7 +1,7 @@
-"""Blocks of the client, and a word to who has forgotten to enter one.
+"""The client's context managers, which warn if they are never entered.
 
-`zk.lock("/x")` alone holds nothing, and what follows it would run without the lock, silently. Nor
-does a transaction write anything that nobody commits.
+`zk.lock("/x")` alone holds nothing, so the code after it would silently run without the lock.
+Likewise an uncommitted transaction writes nothing.
 """
 
 import sys
@@ -20,10 +20,10 @@ Result = TypeVar("Result")
 
 
 class Forgettable:
-    """Warns when it is let go of though nobody has used it, at the line that does."""
+    """Warns if it is dropped unused, at the line that drops it."""
 
     forgotten: ClassVar[str]
-    """What to say then."""
+    """The warning's text."""
     is_used = False
     """Whether it was used, or will be by somebody else."""
 
@@ -32,25 +32,25 @@ class Forgettable:
             warnings.warn(self.forgotten, RuntimeWarning, stacklevel=2)
 
     def _is_empty(self) -> bool:
-        """Whether it would do nothing, so that nobody misses it."""
+        """Whether the object would do nothing, and so needs no warning."""
         return False
 
 
 class Enterable(Forgettable):
-    """What does something only for who enters it."""
+    """An object that does nothing until it is entered."""
 
     forgotten = "nobody has entered this, so nothing is held: write `async with` before it"
 
     def use(self) -> None:
-        """Take note that it is entered, once: the next block needs another one."""
+        """Mark the block as entered. A second entry raises RuntimeError."""
         if self.is_used:
             raise RuntimeError("this block was entered before: make another one for each time")
         self.is_used = True
 
-    if not TYPE_CHECKING:  # which knows that there is none
+    if not TYPE_CHECKING:  # a type checker must still report unknown attributes
 
         def __getattr__(self, name: str) -> Any:
-            """Say where to find what is asked of the block itself, as in `connect(…).get`."""
+            """Explain the mistake in `connect(…).get`: the block's value has the attribute."""
             where = (
                 f": ask what it gives, as in `with … as it: it.{name}`" if name[0] != "_" else ""
             )
@@ -59,7 +59,7 @@ class Enterable(Forgettable):
 
 @contextmanager
 def resting_on(failure: Callable[[], Exception | None]) -> Iterator[None]:
-    """Raise why a block had to end, if it had to; an error of its own bears a note of it."""
+    """After the block, raise `failure()` if there is one; add it as a note to any other error."""
     try:
         yield
     except Exception as error:
@@ -71,7 +71,7 @@ def resting_on(failure: Callable[[], Exception | None]) -> Iterator[None]:
 
 
 def is_made_of(group: BaseExceptionGroup[BaseException], error: BaseException | None) -> bool:
-    """Whether a nursery raises nothing but this error, of which Trio may have made a copy."""
+    """Whether a nursery's group holds only this error, which Trio may have copied."""
     return error is not None and _leaves(group) == _leaves(error)
 
 
@@ -82,7 +82,7 @@ def _leaves(error: BaseException) -> list[BaseException]:
 
 
 class Scope(Enterable, AbstractAsyncContextManager[Value]):
-    """A context manager, made when it is entered; also a decorator, which enters at each call."""
+    """A context manager that is made on entry. As a decorator it is entered at each call."""
 
     def __init__(self, make: Callable[[], AbstractAsyncContextManager[Value]]) -> None:
         self._make = make
@@ -118,7 +118,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
 def scope(
     function: Callable[Parameters, AsyncIterator[Value]],
 ) -> Callable[Parameters, Scope[Value]]:
-    """Make of a generator what opens a block, as `contextlib.asynccontextmanager` does."""
+    """Like `contextlib.asynccontextmanager`, but the result is a `Scope`."""
     make = asynccontextmanager(function)
 
     @wraps(function)

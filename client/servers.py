@@ -1,8 +1,8 @@
-"""The servers of an ensemble: which to try, and when to try again.
+"""Chooses which server to try, and when to try again.
 
-Names are resolved at each attempt, by `coord.names`. Which servers a service has is looked up at
-first, and again when none of them will have us. A server that does not answer soon is not waited
-for: the next one is tried beside it, and the first connection that stands is taken.
+`coord.names` resolves names at each attempt. SRV records are looked up at the start, and again
+after all servers have failed. If a server does not answer within 0.25 s, the next one is tried in
+parallel, and the first connection wins.
 """
 
 import contextlib
@@ -34,11 +34,11 @@ TOLD_SECONDS = 5.0
 """After so long without any server, the log says why."""
 
 PAUSE_SECONDS = (0.05, 1.0)
-"""After a round in which no server would have us: the first pause, and the longest."""
+"""The first and the longest pause after all servers have failed."""
 
 ATTEMPT_SECONDS = 3.0
-"""The most that an attempt gets in the first round, however long the session lasts: a proxy may
-have accepted it for a server that is gone. Each failed round doubles this, for a busy server."""
+"""The time limit of an attempt, whatever the session timeout: a proxy may accept connections for a
+dead server. It doubles each time all servers fail, to allow for a busy one."""
 
 WINSOCK = 10_000
 """From here on the numbers of errors are those of Windows, which `os.strerror` does not know."""
@@ -53,16 +53,14 @@ class Unreachable(OSError):  # noqa: N818  (named after what happened)
 
 @define
 class _Race:
-    """Attempts beside each other, of which one will do."""
+    """Parallel attempts to connect, of which the first success wins."""
 
     stream: trio.abc.Stream | None = None
-    """The first connection that stands."""
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
-    """Ends the attempts."""
 
 
 def service_of(host: str) -> "SrvRecords | None":
-    """Return the service that this is the name of, if it is no host."""
+    """Return the SRV records of a service name; None for a host."""
     if not is_service(host):
         return None
     try:
@@ -75,10 +73,10 @@ def service_of(host: str) -> "SrvRecords | None":
 
 
 async def open_any(host: str, port: int) -> trio.abc.Stream:
-    """Connect to one of the servers that a name may stand for, in an order drawn each time.
+    """Connect to one of a name's addresses, in random order.
 
-    `trio.open_tcp_stream` begins with the first address of a name each time: clients would all be
-    there, and stay when that server turns them away.
+    `trio.open_tcp_stream` always begins with the first address. All clients would gather on that
+    server, and keep trying it when it turns them away.
     """
     if Address(host, port).ip is not None:
         return await trio.open_tcp_stream(host, port)
@@ -91,7 +89,7 @@ async def open_any(host: str, port: int) -> trio.abc.Stream:
 async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
     """Wait until the IP address of one of these servers is known, or every look-up has failed.
 
-    For a caller that limits the time to connect, and does not want the DNS to use it up.
+    Callers use it so that the DNS does not use up their time limit for connecting.
     """
     if service := service_of(addresses[0][0]):
         addresses = await service.look_up()
@@ -115,7 +113,7 @@ async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
 
 
 def _has_own_resolver() -> bool:
-    """Whether the program has given Trio a resolver, which then counts instead of the system's."""
+    """Whether the program has given Trio its own resolver, which then replaces the system's."""
     resolver = trio.socket.set_custom_hostname_resolver(None)  # the only way to ask
     trio.socket.set_custom_hostname_resolver(resolver)
     return resolver is not None
@@ -135,19 +133,19 @@ class ServerList:
         self._uses_dns = uses_dns and not _has_own_resolver()
         self._open_stream = open_stream
         self._service = service_of(addresses[0][0])
-        """What the DNS is asked for; None: the servers themselves were given."""
+        """The SRV records; None if the servers were given directly."""
         self._given = list(addresses) if self._service is None else []
         self._order = self._given.copy()
         random.shuffle(self._order)  # so that the clients of an ensemble spread over it
-        self._tries = 0
-        """Attempts of this round that have failed."""
-        self._rounds = 0
-        """Rounds in which all have failed, since a connection that lasted."""
+        self._failed_attempts = 0
+        """Failed attempts in this pass over the servers."""
+        self._failed_passes = 0
+        """Passes in which all servers failed, since the last connection that lasted."""
         self._reasons: dict[tuple[str, int], str] = {}
-        """What keeps each from serving us."""
+        """Why each server failed."""
         self._reached = addresses[0]
-        """The last one that was."""
-        self._told: set[str] = set()
+        """The last server that accepted a connection."""
+        self._logged: set[str] = set()
         self._members: list[tuple[str, int]] = []
 
     def __len__(self) -> int:
@@ -157,7 +155,7 @@ class ServerList:
         return iter(self._order.copy())
 
     def follow(self, members: list[tuple[str, int]]) -> None:
-        """Try the members of the ensemble, too: those given may be names that lead to them."""
+        """Also try the ensemble's members. The given names stay, as they may lead to members."""
         self._members = members
         wanted = {*self._given, *members}
         new = wanted.difference(self._order)
@@ -165,35 +163,32 @@ class ServerList:
         self._learn_names()
 
     def _learn_names(self) -> None:
-        """Look all servers up, also those that are not needed before the DNS is away."""
+        """Resolve all names now, so that they are known if the DNS fails later."""
         if self._uses_dns:
             for host, _port in self._order:
                 names.learn(host)
 
     @property
     def patience(self) -> float:
-        """The most that an attempt may take, in seconds."""
-        return ATTEMPT_SECONDS * (1 << min(self._rounds, 10))
+        """The time limit of an attempt, in seconds."""
+        return ATTEMPT_SECONDS * (1 << min(self._failed_passes, 10))
 
     async def look_up(self, nursery: trio.Nursery) -> None:
-        """Learn where the servers are, before each round.
+        """Update the addresses before each pass over the servers.
 
-        A service is asked before the first round and after one that failed. A slow DNS is waited
-        for only while no server is known; else its answer comes in the nursery, for a later round.
+        SRV records are looked up before the first pass and after a failed one. The call waits for a
+        slow DNS only if no server is known; otherwise the lookup goes on in the nursery.
         """
-        is_due = not self._order or (self._rounds > 0 and self._tries == 0)
+        is_due = not self._order or (self._failed_passes > 0 and self._failed_attempts == 0)
         if self._service is not None and is_due:
             self._given = await self._service.look_up_soon(nursery)
             self._order = self._given.copy()
             self.follow(self._members)
-        elif self._tries == 0:
+        elif self._failed_attempts == 0:
             self._learn_names()
 
     async def reach(self) -> trio.abc.Stream:
-        """Return a connection to one of them, which is the first one in the order from then on.
-
-        Raise Unreachable when none can be reached.
-        """
+        """Connect to any server, and move it to the front; raise Unreachable if all fail."""
         race = _Race()
         try:
             async with trio.open_nursery() as nursery:
@@ -221,7 +216,7 @@ class ServerList:
             self._reasons[address] = self._reason(*address, error)
             over.set()
             return
-        if race.stream is not None:  # another one stands since a moment ago
+        if race.stream is not None:  # another attempt has just won
             await trio.aclose_forcefully(stream)
             return
         race.stream, self._reached = stream, address
@@ -230,71 +225,71 @@ class ServerList:
 
     @property
     def why(self) -> str:
-        """Why none of them serves us, for each that was tried."""
+        """The reason of each server that was tried."""
         reasons = [f"{Address(*each)}: {why}" for each, why in self._reasons.items()]
         if self._service is not None and self._service.why:
             reasons.insert(0, self._service.why)
         return "; ".join(reasons) or "none was tried yet"
 
     async def complain(self, scope: trio.CancelScope) -> None:
-        """Say in the log why there is no server, unless the scope is cancelled soon."""
+        """Log why no server serves, unless the scope is cancelled within TOLD_SECONDS."""
         with scope:
             await trio.sleep(TOLD_SECONDS)
             _log.warning("no server for %.0f s, trying on: %s", TOLD_SECONDS, self.why)
 
     def serves(self) -> None:
-        """Take note that there is a session."""
+        """Forget the reasons: a session is attached."""
         self._reasons.clear()
 
     def refuses(self, error: Exception) -> None:
-        """Take note of why the last one that was reached does not serve us."""
+        """Record why the last server that accepted a connection does not serve."""
         silence = isinstance(error, trio.TooSlowError)
         self._reasons[self._reached] = (
             "no answer" if silence else self._reason(*self._reached, error)
         )
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
-        """Take note of a failure, of the first one or of all; return whether a round is over."""
+        """Count a failure of the first server, or of all; return whether the pass is over."""
         _log.debug("%s", why)
-        self._turn()
-        self._tries = len(self) if all_failed else self._tries + 1
-        if self._tries < len(self):
+        self._rotate()
+        self._failed_attempts = len(self) if all_failed else self._failed_attempts + 1
+        if self._failed_attempts < len(self):
             return False
-        self._tries = 0
-        self._rounds += 1
+        self._failed_attempts = 0
+        self._failed_passes += 1
         return True
 
     def worked(self) -> None:
-        """Take note of a connection that lasted, and is lost."""
-        self._tries = self._rounds = 0
-        self._turn()
+        """Reset the backoff after losing a connection that had lasted."""
+        self._failed_attempts = self._failed_passes = 0
+        self._rotate()
         if self._service is not None:
             self._order.sort(key=self._service.priority)
 
     async def pause(self) -> None:
-        """Wait for a while, longer after each round of failures."""
+        """Back off, longer after each failed pass."""
         first, longest = PAUSE_SECONDS
-        pause = min(longest, first * 2 ** min(max(self._rounds - 1, 0), 10))
+        pause = min(longest, first * 2 ** min(max(self._failed_passes - 1, 0), 10))
         await trio.sleep(pause * random.uniform(0.5, 1))
 
-    def _turn(self) -> None:
-        """Let the first one be the last."""
+    def _rotate(self) -> None:
+        """Move the first server to the end."""
         self._order = self._order[1:] + self._order[:1]
 
     def _reason(self, host: str, port: int, error: Exception) -> str:
-        """Say why a server cannot be reached; say it loudly where trying again will not do."""
+        """Return why a server failed. A TLS error is also logged once: retries will not cure it."""
         cause: BaseException = error.__cause__ or error
         while isinstance(cause, BaseExceptionGroup):  # one for each address of the host
             cause = cause.exceptions[0]
         text = str(cause) or type(cause).__name__
         if isinstance(cause, ssl.SSLError):
             text = reason_of(cause, "this client")
-        elif isinstance(cause, ConnectionRefusedError):  # Windows has no words for its number
+        elif isinstance(cause, ConnectionRefusedError):  # Windows has no text for its number
             text = "Connection refused"
-        elif isinstance(cause, OSError) and cause.errno:  # below 0: of the name's server
+        elif isinstance(cause, OSError) and cause.errno:  # below 0: a resolver's error
             text = os.strerror(cause.errno) if 0 < cause.errno < WINSOCK else cause.strerror or text
         told = f"{Address(host, port)}: {text}"
-        if isinstance(cause, ssl.SSLError) and told not in self._told:
-            self._told.add(told)
+        if isinstance(cause, ssl.SSLError) and told not in self._logged:
+            self._logged.add(told)
             _log.warning("%s", told)
         return text

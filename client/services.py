@@ -1,4 +1,4 @@
-"""A service whose servers the DNS knows, as RFC 2782 has it: needs the extra `coord[srv]`."""
+"""Finds servers through SRV records (RFC 2782). Needs the extra `coord[srv]`."""
 
 import copy
 import math
@@ -16,37 +16,37 @@ from coord.names import FIRST_S, FRESH_S
 STAGGER_SECONDS = 0.5
 """How long one name server has before the next one is asked as well."""
 ANSWER_SECONDS = 6.0
-"""The least that a name server has before a question is repeated: its late answer is lost then."""
+"""The shortest wait for a name server. Repeating the query would lose its late answer."""
 
 _last: dict[str, dict[tuple[str, int], int]] = {}
-"""The last servers of each service, for clients that begin while the DNS is away."""
+"""The last servers of each service, for clients that start while the DNS is down."""
 
 
 class SrvRecords:
-    """The servers that the SRV records of a name tell of."""
+    """The servers in the SRV records of one name."""
 
     def __init__(self, name: str) -> None:
-        """`name` is "_service._proto.name"; what the system adds to names is added to it, too."""
+        """`name` is "_service._proto.name"; the system's search domains apply."""
         self.why = f"{name}: the DNS has not answered yet"
-        """Why no server was named when the DNS was asked last; "" when one was."""
+        """Why the last lookup found no server; "" if it found one."""
         self._name = name
         self._priorities: dict[tuple[str, int], int] = {}
         self._asked: trio.Event | None = None
-        """Set at the end of the newest look-up that runs beside the attempts."""
+        """Set when the latest background lookup ends."""
 
     @property
     def _known(self) -> dict[tuple[str, int], int]:
         return self._priorities or _last.get(self._name, {})
 
     def priority(self, address: tuple[str, int]) -> float:
-        """Return that of a server. Lower ones come first, and what the DNS did not name last."""
+        """Return a server's priority. Lower ones come first, and unknown servers last."""
         return self._known.get(address, math.inf)
 
     async def look_up(self) -> list[tuple[str, int]]:
         """Ask the DNS; return the servers in the order in which they are to be tried.
 
-        Among those of one priority chance decides, by their weights. When none is named, those
-        known from before are returned.
+        Servers of one priority are shuffled by weight. If the lookup fails, the last known servers
+        are returned.
         """
         try:
             self._priorities = _last[self._name] = await self._ask()
@@ -56,7 +56,7 @@ class SrvRecords:
         return list(self._known)
 
     async def look_up_soon(self, nursery: trio.Nursery) -> list[tuple[str, int]]:
-        """The same; but while servers are known, a slow DNS is left to a task of the nursery."""
+        """Like `look_up`, but if servers are known, a slow lookup goes on in the nursery."""
 
         async def ask(asked: trio.Event) -> None:
             await self.look_up()
@@ -73,7 +73,7 @@ class SrvRecords:
         answer = await _first_answer(self._name)
         found = {}
         for record in answer.rrset.processing_order() if answer.rrset else ():
-            if isinstance(record, SRV) and record.target != dns.name.root:  # that means: nowhere
+            if isinstance(record, SRV) and record.target != dns.name.root:  # "." means no server
                 found[record.target.to_text(omit_final_dot=True), record.port] = record.priority
         if not found:
             _last.pop(self._name, None)
@@ -82,7 +82,7 @@ class SrvRecords:
 
 
 async def _first_answer(name: str) -> dns.resolver.Answer:
-    """Ask the name servers beside each other, each a little later: the first may be dead."""
+    """Ask the name servers in parallel, with staggered starts: the first may be dead."""
     system = dns.asyncresolver.get_default_resolver()
     backend = dns.asyncbackend.get_backend("trio")
     outcomes: list[dns.resolver.Answer | Exception] = []

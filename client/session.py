@@ -1,11 +1,11 @@
-"""One session: until when this client may believe that it lives, and what rests on it.
+"""One session: how long the client may rely on it, and the holds that depend on it.
 
-A server expires a session that it has not heard of for the timeout T. A request that was answered
-had been heard, and not before it was sent. So the session lives at least until
+A server expires a session after the timeout T without a request. The server heard an answered
+request no earlier than it was sent. So the session lives at least until
 
     sent_at + T * (1 - DRIFT) - T * MARGIN
 
-of the latest answered request that proves something. What proves something depends on the server:
+where `sent_at` is that of the latest reply that counts as proof. That depends on the server:
 
 * A coord replica answers pings only while it is sure that the leader hears of them: then pings,
   writes, sync and the greeting all count ("ping").
@@ -32,14 +32,14 @@ from coord.clock import boottime as boottime
 from coord.frozen import define, frozen
 
 Prove = Literal["ping", "sync"]
-"""Which replies count: see above. "sync" is right with every server.
+"""Which replies prove that the session lives. "sync" is safe with every server.
 
     async with zk.lock("/locks/nightly", prove="ping") as held:
         print(held.seconds_left())
 """
 
 Clock = Callable[[], float]
-"""Seconds since whenever, never standing still, never set back.
+"""A monotonic clock in seconds that also runs while the machine sleeps.
 
     clock: Clock = trio.current_time  # in a test, on a clock that jumps
     async with connect("host:2181", clock=clock) as zk:
@@ -50,7 +50,7 @@ DRIFT = 0.01
 """Share of the timeout by which two clocks may differ over it: far more than good clocks do."""
 
 MARGIN = 0.05
-"""Share of the timeout left for noticing: tasks are cancelled before the session can be gone."""
+"""Share of the timeout that is left to cancel tasks before the session can expire."""
 
 UNHEARD = {"ping": 0.0, "sync": 1 / 3}
 """Share of the timeout for which the leader may not yet have heard what a reply proves."""
@@ -68,7 +68,7 @@ class Proofs:
     """The same for what went through the leader: pings do not count."""
 
     def add(self, sent_at: float, *, ordered: bool) -> None:
-        """Take note of an answered request."""
+        """Record an answered request."""
         self.heard = max(self.heard, sent_at)
         if ordered:
             self.ordered = max(self.ordered, sent_at)
@@ -78,52 +78,52 @@ class Proofs:
         return self.heard if prove == "ping" else self.ordered
 
     def deadline(self, prove: Prove) -> float:
-        """Return when the belief ends."""
+        """Return the time until which the session certainly lives."""
         return self.latest(prove) + self.timeout * (1 - DRIFT - MARGIN - UNHEARD[prove])
 
 
 class Hold(Protocol):
-    """Something that ends with its session, as a lock."""
+    """A hold that ends with its session, such as a lock."""
 
     prove: Prove
     """Which replies prove it."""
 
     def lose(self, reason: str) -> None:
-        """Hear that it cannot be proved any longer, perhaps again. Returns at once."""
+        """Mark the hold as lost. Does not wait, and may be called again."""
 
     async def given_back(self) -> None:
-        """Wait until its body has ended, and what it held is free."""
+        """Wait until the body has ended and the hold is released."""
 
 
 @define(eq=False)
 class Session:
-    """A session, from the greeting that made it until it is known to have ended.
+    """A session, from its handshake until the client knows that it has ended.
 
         before = zk.session
         await zk.create("/me", ephemeral=True)
         print(hex(before.id), before.timeout, before.ended)
 
-    A client that lives longer than its session gets a new one; whatever must not go on there, as
-    the requests of a lock, is pinned to the object.
+    A client gets a new `Session` after an expiry. Requests that must not run in the new one, such
+    as those of a lock, are pinned to the object.
     """
 
     id: int
-    """Never 0; the owner of its ephemeral znodes. Another one once `coord migrate` has moved it."""
+    """The owner of the session's ephemeral znodes; never 0. It changes after `coord migrate`."""
     password: bytes = attrs.field(repr=False)
-    """What resumes it."""
+    """The secret that resumes the session."""
     proofs: Proofs
-    """What is known of its life."""
+    """The latest proofs that the session lives."""
     ended: str | None = None
-    """Why it is over, in words; None while it may live."""
+    """Why the session has ended; None while it may live."""
     holds: set[Hold] = attrs.field(factory=set, init=False, repr=False)
-    """What is lost with it; until its body has ended also what was lost before."""
+    """The holds that end with the session. A lost hold stays here until its body has ended."""
     doubts: Counter[str] = attrs.field(factory=Counter, init=False, repr=False)
-    """By path: how many requests may have made this ephemeral znode, where it never became known of
-    at least one whether it did. It grows only where replies are lost."""
+    """Path -> the number of requests that may have created this ephemeral znode. A path is here
+    only while the outcome of one such request is unknown."""
     is_exported: bool = attrs.field(default=False, init=False, repr=False)
-    """Whether it shall not be closed with its client."""
+    """Whether the session stays open when its client closes."""
     is_inherited: bool = attrs.field(default=False, kw_only=True, repr=False)
-    """Whether an earlier client may still hold something by it."""
+    """Whether an earlier client may still have holds in this session."""
     detached: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
     """Set while there is no connection; another object after each reconnection."""
 
@@ -133,11 +133,11 @@ class Session:
         return self.proofs.timeout
 
     def doubt_beside(self, made: list[str]) -> None:
-        """Hear that a request has made these: whatever is in doubt now may be its work."""
+        """Count a successful create of these paths for those that are in doubt."""
         self.doubts.update([path for path in made if path in self.doubts])
 
     def end(self, reason: str) -> None:
-        """Mark it as ended and tell whatever rests on it."""
+        """Mark the session as ended, and its holds as lost."""
         if self.ended is None:
             self.ended = reason
             self.detached.set()
@@ -148,7 +148,7 @@ class Session:
 
 @frozen
 class ExportedSession:
-    """What resumes a session in another client, as after a restart of the process.
+    """The data that resume a session in another client, for example after a restart.
 
         async with connect("host:2181") as zk:
             await zk.create("/me", ephemeral=True)
@@ -156,30 +156,30 @@ class ExportedSession:
         async with connect("host:2181", session=exported) as zk:
             print("as before" if zk.session.id == exported.id else "expired meanwhile")
 
-    Whoever knows it has all rights of the session: keep it as secret as a credential.
+    Anybody who has it has all rights of the session: keep it as secret as a credential.
     """
 
     id: int
-    """Of the session."""
+    """The session's id."""
     password: bytes = attrs.field(repr=False)
-    """What proves the right to it; 16 bytes."""
+    """The session's password, 16 bytes."""
     timeout: float
-    """In seconds: how long after its client's end it lives on."""
+    """How many seconds the session outlives its client."""
     zxid: int
     """The last zxid that its client had seen: no server that has seen less will resume it."""
 
     def resumable(self) -> Session:
-        """Return the session, of whose life nothing is known yet. For the client's own use."""
+        """Return the session, without any proof yet. For the client's own use."""
         proofs = Proofs(self.timeout, -math.inf, -math.inf)
         return Session(self.id, self.password, proofs, is_inherited=True)
 
 
 WATCH_SECONDS = 1.0
-"""How often to look at the clock while something is held: it may have run on in a sleep."""
+"""The interval of clock checks during a hold: the clock jumps after the machine has slept."""
 
 
 class Watchdog:
-    """Cancels what cannot be proved any longer. One session at a time has anything to lose."""
+    """Ends the holds whose proof is too old. Only one session at a time has holds."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -188,7 +188,7 @@ class Watchdog:
         self._lookout = Lookout()
 
     def hold(self, hold: Hold, session: Session) -> None:
-        """Watch over something that ends with a session."""
+        """Watch a hold."""
         if session.ended is not None:
             hold.lose(session.ended)
             return
@@ -205,16 +205,16 @@ class Watchdog:
                 seconds = self._look()
                 self._lookout.look(is_needed=seconds < math.inf)
                 with trio.move_on_after(seconds):
-                    await self._news.wait()  # of a hold that may be due before all others
+                    await self._news.wait()  # a new hold may be due before the others
         finally:
             self._lookout.end()
 
     def explain(self, reason: str) -> str:
-        """Return why something cannot be proved, with the code that is to blame where there is."""
+        """Return the reason, with the line that blocked Trio if one did."""
         return self._lookout.explain(reason)
 
     def _look(self) -> float:
-        """Lose what is overdue; return after how many seconds to look again."""
+        """End the overdue holds; return the seconds until the next check."""
         session = self._session
         if session is None or not session.holds:
             return math.inf

@@ -1,8 +1,8 @@
-"""Keeping a session: dial, greet, resume; and beginning a new one when it has ended.
+"""Keeps a session alive: connects, resumes it, and opens a new one after an expiry.
 
-While `read_only` is permitted and no server gives a session, one that has lost its ensemble may
-answer reads, on a session of its own that proves nothing. The search for a better server goes on
-meanwhile; when one is found, everything moves there at once.
+With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
+local session that proves nothing. The search goes on, and all requests move to the first server
+that gives a real session.
 """
 
 import math
@@ -19,6 +19,7 @@ import trio
 from coord.client.config import Auth, ClientConfig, OpenStream
 from coord.client.connection import (
     FAILURES,
+    SASL,
     ConnectionBroken,
     Decode,
     NotSent,
@@ -27,12 +28,19 @@ from coord.client.connection import (
     SessionConnection,
     attach,
     attach_read_only,
+    log_in,
 )
-from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse, ReplyLost, SessionChanged
+from coord.client.errors import (
+    CLOSED,
+    Away,
+    ClientClosed,
+    ForeignUse,
+    ReplyLost,
+    SessionChanged,
+    refused_identity,
+)
 from coord.client.instruments import Call, Instruments, State
-from coord.client.login import SASL, log_in
 from coord.client.logs import LibraryLog
-from coord.client.refusals import refused_identity
 from coord.client.servers import ServerList, Unreachable
 from coord.client.session import Clock, ExportedSession, Hold, Prove, Session, Watchdog
 from coord.client.watch_registry import WatchRegistry
@@ -44,35 +52,31 @@ from coord.wire.numbers import EventType, OpCode
 from coord.wire.requests import CloseSessionRequest, RemoveWatchesRequest, SyncRequest
 
 ATTEMPT_SECONDS_MIN = 0.5
-"""An attempt gets at least this long: a server that must ask its leader needs a moment."""
+"""The shortest time limit of an attempt: a server may have to ask its leader."""
 
 LASTING_SECONDS = 1.0
-"""A connection that lasted as long was a good one; also how often watches are tidied up."""
+"""A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
 
 LOGGED = 10
-"""How many of the requests that the end leaves without an outcome are named in the log."""
+"""The number of unfinished requests that the log names at the close."""
 
 _log = LibraryLog("keeper")
 
 
 @frozen
 class ConnectSettings:
-    """What `connect` was told."""
+    """The arguments of `connect`."""
 
     config: ClientConfig
-    """The settings of the client."""
     open_stream: OpenStream
-    """How to reach a server."""
     clock: Clock
-    """Tells when sessions end."""
     instruments: Instruments
-    """Are told of what happens."""
     session: ExportedSession | None
-    """What to go on with, if it still lives; None: with a new session."""
+    """The session to resume; None for a new one."""
     uses_dns: bool = False
     """Whether `open_stream` is the library's own, which looks hosts up."""
     identities: list[Auth] = attrs.field(init=False)
-    """Shown on every connection; grows with `add_auth`."""
+    """Sent on every connection; `add_auth` appends to it."""
 
     @identities.default
     def _identities(self) -> list[Auth]:
@@ -84,11 +88,10 @@ class Waiting:
     """A task that waits for a connection with room."""
 
     since: float
-    """Since when, by Trio's clock."""
+    """By Trio's clock."""
     requests: Sequence[Pending]
-    """What it will send."""
     session: Session | None
-    """What that is pinned to, if it is."""
+    """The session that the requests are pinned to, if any."""
 
 
 class SessionLoop:
@@ -100,9 +103,8 @@ class SessionLoop:
         self.settings = settings
         self.watches = watches
         self.instruments = settings.instruments
-        """Are told of what happens; recipes tell them of locks."""
         self.user_path = settings.config.hosts.user_path
-        """Takes the chroot off a path: what errors name is what the caller knows."""
+        """Takes the chroot off a path."""
         given = settings.session
         self.session: Session | None = None if given is None else given.resumable()
         """The session, or the one before while a new one is being made; None before the first."""
@@ -113,38 +115,43 @@ class SessionLoop:
             settings.config.hosts.addresses, settings.open_stream, uses_dns=settings.uses_dns
         )
         self.follow_members = self._servers.follow
-        """Takes the members of the ensemble, to try them too."""
+        """Takes the ensemble's members as further servers to try."""
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
         self.since = trio.current_time()
-        """Since when there is a connection, or none, by Trio's clock."""
-        self.leases: set[Any] = set()  # whose blocks run: the end of the process takes them
+        """When the client last connected or disconnected, by Trio's clock."""
+        self.leases: set[Any] = set()  # the held leases, for `client.ending`
         self.is_ending = False
-        """Whether the end has begun: nothing can be held any more."""
+        """Whether the close has begun. No new hold can be acquired then."""
         self._connection: SessionConnection | None = None
         self._refusal: Exception | None = None
-        """Why no more requests are taken; those that wait already go on."""
+        """Why new requests are refused. Those that already wait go on."""
         self._failure: Exception | None = None
-        """Why nothing goes on."""
+        """Why all requests fail."""
         self._lot = trio.lowlevel.ParkingLot()
         self._waiting: dict[Waiting, None] = {}
-        """Who waits for room, in this order; those included that were woken and did not run yet."""
+        """The tasks that wait for room, in order, including those that were woken but have not
+        run."""
         self._idle: trio.Event | None = None
-        """Set when there may be nothing left to wait for; None: nobody wants to know."""
+        """Wakes `close` when a request may have finished; None before the close."""
         self._numbered = 0
         self._process = os.getpid()
         self._trio_run = trio.lowlevel.current_trio_token()
 
     @property
     def why_away(self) -> str:
-        """What keeps each server from serving us."""
+        """Why each server failed."""
         return self._servers.why
 
     @property
     def stream(self) -> trio.abc.Stream | None:
-        """That of the connection with the session; None while there is none."""
-        connection = self._connection
-        return connection.stream if connection and self.state is State.CONNECTED else None
+        """The stream that the session is attached to; None without one."""
+        return self._live.stream if self._live and self.state is State.CONNECTED else None
+
+    @property
+    def _live(self) -> SessionConnection | None:
+        """The connection, unless it is lost."""
+        return self._connection if self._connection and self._connection.lost is None else None
 
     @property
     def zxid(self) -> int:
@@ -153,16 +160,16 @@ class SessionLoop:
 
     @property
     def state(self) -> State:
-        """How the client stands to the servers."""
+        """The state of the connection and the session."""
         if self._refusal is not None:
             return State.CLOSED
-        connection, session = self._connection, self.session
-        if connection is not None and connection.lost is None:
+        connection, session = self._live, self.session
+        if connection is not None:
             return State.CONNECTED if connection.session is session else State.READ_ONLY
         return State.EXPIRED if session is not None and session.ended is not None else State.AWAY
 
     async def prove(self, session: Session, prove: Prove) -> None:
-        """Make sure that the session lives, as of now."""
+        """Wait for a proof that the session lives now."""
         asked_at = self._clock()
         while session.proofs.latest(prove) < asked_at:
             with suppress(ReplyLost):
@@ -172,17 +179,17 @@ class SessionLoop:
                     await self.aside(SessionConnection.post_ping, session)
 
     def hold(self, hold: Hold, session: Session) -> None:
-        """Watch over something that ends with a session."""
+        """Watch a hold."""
         self._watchdog.hold(hold, session)
 
     def too_old(self) -> str:
-        """Return the reason of a hold that cannot be proved now."""
+        """Return why a hold cannot be proved now."""
         if self.is_forked:
             return "this is a fork of the process that holds it"
         return self._watchdog.explain("its proof is too old")
 
     def export(self, session: Session) -> ExportedSession:
-        """Let a session outlive this client; return what resumes it."""
+        """Let a session outlive this client; return the data that resume it."""
         session.is_exported = True
         return ExportedSession(session.id, session.password, session.timeout, self.zxid)
 
@@ -201,7 +208,7 @@ class SessionLoop:
             raise refused_identity(scheme) if is_refused else error_for(reply.error)
         self.settings.identities.append(Auth(scheme, credential))
 
-    # Requests: in their order, to the connection there is, or to the next one.
+    # Requests go out in order, on the current connection or the next one.
 
     async def call(
         self,
@@ -213,11 +220,11 @@ class SessionLoop:
         decode: Decode | None = None,
         waits: bool = True,
     ) -> Any:
-        """Send a request once there is a connection; return what `decode` makes of its reply.
+        """Send a request; return the result of `decode`, or the reply's record.
 
-        That is the record which answers it, if not said otherwise. A request pinned to a session is
-        not sent in another one: SessionChanged. `then` is called with the reply before anything
-        that follows it on the wire is looked at. Without `waits`, raise Away when there is none.
+        A request that is pinned to `session` raises SessionChanged once that session has ended.
+        `then` gets the reply before the reader handles the next frame. Without `waits`, a missing
+        connection raises Away.
         """
         pending = Pending(opcode, request, then)
         if self.instruments:
@@ -231,7 +238,7 @@ class SessionLoop:
     ) -> None:
         """Send a request, and wait until it is answered or lost."""
         self.check_use()
-        await trio.lowlevel.checkpoint_if_cancelled()  # what is cancelled is not sent
+        await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled request is not sent
         while True:
             connection = self._connection
             if (
@@ -250,7 +257,7 @@ class SessionLoop:
     async def exchange_all(self, requests: Sequence[Pending], *, waits: bool = True) -> None:
         """Send requests in their order, and wait until each has an outcome.
 
-        Without `waits`, Away is that of those which cannot be sent.
+        Without `waits`, a request that finds no connection gets Away as its outcome.
         """
         self.check_use()
         await trio.lowlevel.checkpoint_if_cancelled()
@@ -260,7 +267,7 @@ class SessionLoop:
             left = requests
             while left:
                 await self._post_all(left, waits=waits)
-                for each in reversed(left):  # replies come in order: the last one is waited for
+                for each in reversed(left):  # replies come in order, so one wait suffices
                     if not each.is_settled:
                         await each.settled()
                 left = [each for each in left if each.is_unsent]
@@ -278,10 +285,10 @@ class SessionLoop:
                     connection = await self.room(waits=waits, requests=requests[number:])
                 except Away as away:
                     for unsent in requests[number:]:
-                        unsent.settle(Away(*away.args))  # one with a traceback would keep it
+                        unsent.settle(Away(*away.args))  # a copy, without the traceback's frames
                     return
                 if connection is not before and any(one.is_unsent for one in requests[:number]):
-                    for unsent in requests[number:]:  # it is not their turn yet
+                    for unsent in requests[number:]:  # earlier requests must be sent again first
                         unsent.settle(NotSent())
                     return
             try:
@@ -295,7 +302,7 @@ class SessionLoop:
             self._connection.post(Pending(opcode, request))
 
     def post_now(self, pending: Pending) -> bool:
-        """Send a request if nothing stands in its way; return whether it was sent."""
+        """Send a request unless it must wait or be observed; return whether it was sent."""
         connection = self._connection
         if connection is None or connection.room <= 0 or self.instruments:
             return False
@@ -305,11 +312,10 @@ class SessionLoop:
         return True
 
     def tidy(self) -> None:
-        """Take back watches that nobody waits for any longer."""
+        """Remove the watches that nobody needs any longer."""
         for path, kind in self.watches.sweep():
-            if self._connection is not None and self._connection.lost is None:
-                request = RemoveWatchesRequest(path, kind)
-                self._connection.post(Pending(OpCode.REMOVE_WATCHES, request))
+            if connection := self._live:
+                connection.post(Pending(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(path, kind)))
 
     def pending(self) -> list[PendingRequest]:
         """Return the requests that have no outcome: first those that were sent, in their order."""
@@ -332,24 +338,19 @@ class SessionLoop:
     ) -> SessionConnection:
         """Return the connection once there is one with room for another request.
 
-        `requests` are those that wait meanwhile: see `pending`.
+        `pending` lists `requests` during the wait.
         """
         waiting: Waiting | None = None
         while True:
             if self._failure is not None:
                 raise copy(self._failure)  # each has a traceback of its own
             if session is not None and session.ended is not None:
-                self._on_room()  # the room that woke us is for somebody else
+                self._on_room()  # pass on the room that woke this task
                 raise SessionChanged(session.ended)
-            connection = self._connection
-            is_there = connection is not None and connection.lost is None
-            if (
-                connection is not None
-                and connection.room > 0
-                and session in (None, connection.session)
-            ):
+            connection = self._live
+            if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
-            if not is_there and not waits and self._was_connected:
+            if connection is None and not waits and self._was_connected:
                 raise Away(f"there is no connection: {self.why_away}")
             waiting = waiting or Waiting(trio.current_time(), requests, session)
             self._waiting[waiting] = None
@@ -363,7 +364,7 @@ class SessionLoop:
     async def aside(
         self, post: Callable[[SessionConnection], Pending], session: Session | None
     ) -> Reply:
-        """Send what goes beside the other requests, as a ping; return its reply."""
+        """Send a ping or a credential, and return its reply."""
         self.check_use()
         while True:
             pending = post(await self.room(session))
@@ -372,7 +373,7 @@ class SessionLoop:
                 return pending.reply
 
     def check_use(self) -> None:
-        """Raise ClientClosed after the end, and ForeignUse where this client does not belong."""
+        """Raise ClientClosed after the close, and ForeignUse in a fork or another Trio run."""
         if self._refusal is not None:
             raise copy(self._refusal)
         if self.is_forked:
@@ -382,7 +383,7 @@ class SessionLoop:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this is a copy in another process, where the connection is not its own."""
+        """Whether this process is a fork of the one that connected."""
         return os.getpid() != self._process
 
     def observe(self, pending: Pending) -> Call:
@@ -406,14 +407,14 @@ class SessionLoop:
         self._wake()
 
     def _wake(self) -> None:
-        """Let everybody look again who waits for a connection."""
+        """Wake all tasks that wait for a connection."""
         if self._lot:
             self._lot.unpark_all()
         if self._idle is not None:
             self._idle.set()
 
     def _on_room(self) -> None:
-        """Let so many look again who wait for a connection as it has room for."""
+        """Wake as many waiting tasks as the connection has room for."""
         room = 0 if self._connection is None else self._connection.room
         if self._lot and room > 0:
             self._lot.unpark(count=room)
@@ -423,7 +424,7 @@ class SessionLoop:
     # The life of the client.
 
     async def connected(self) -> None:
-        """Wait for the first connection; raise Away when that takes longer than it may."""
+        """Wait for the first connection; raise Away after `connect_timeout`."""
         seconds = self._config.connect_timeout
         with trio.move_on_after(math.inf if seconds is None else seconds):
             await self.room()
@@ -433,7 +434,7 @@ class SessionLoop:
         raise copy(away)
 
     async def attached(self) -> Session:
-        """Return the present session once there is a connection with it, and it is all ours."""
+        """Return the session once it is attached and has no holds of an earlier client."""
         self.check_use()
         while True:
             session = (await self.room()).session
@@ -442,20 +443,18 @@ class SessionLoop:
             await self._lot.park()
 
     def own(self, session: Session) -> None:
-        """Hear that nothing is held any more by an earlier client of a session."""
+        """Record that an earlier client's holds in this session are released."""
         session.is_inherited = False
         self._wake()
 
     async def close(self, finish: Callable[[], Awaitable[None]]) -> None:
-        """Take no more requests, finish those that wait, and end the session, all within a limit.
+        """Refuse new requests, finish the waiting ones and close the session, within a time limit.
 
-        Where the limit is not enough, the requests fail, and the session expires at the servers.
-        finish: waits for the requests that there must be before the others are refused.
+        After `close_timeout` the requests fail, and the session is left to expire. A task that
+        outlives the block loses its holds. If its body does not end in time, the session is also
+        left to expire, so that no other holder enters early. In a fork this does nothing.
 
-        What a task still holds that outlives the block is lost. Nobody shall be let in beside its
-        body: where that does not end in time, the session is left to expire.
-
-        A fork leaves it all to the process that connected.
+        finish: waits for the cleanups that must run before requests are refused.
         """
         if self.is_forked:
             return
@@ -474,8 +473,7 @@ class SessionLoop:
                 self._idle = trio.Event()
                 await self._idle.wait()
             self._fail(self._refusal)
-            connection = self._connection
-            if connection is not None and connection.lost is None and not connection.is_needed:
+            if (connection := self._live) and not connection.is_needed:
                 goodbye = Pending(OpCode.CLOSE_SESSION, CloseSessionRequest())
                 connection.post(goodbye)
                 await goodbye.settled()
@@ -537,12 +535,12 @@ class SessionLoop:
                 return connection
             if self.session is not None and self.session.ended is not None:
                 self._tell_state()
-                self._wake()  # what is pinned to it need not wait
+                self._wake()  # pinned requests fail now
 
     async def _try_next_server(self, nursery: trio.Nursery) -> SessionConnection | None:
-        """Ask a server for the session; what is returned without one is closed.
+        """Ask a server for the session. A connection that is returned without one is closed.
 
-        Where all servers have failed, pause, and serve those who may only read meanwhile.
+        After all servers have failed, try read-only service if that is allowed, and back off.
         """
         connection = None
         try:
@@ -574,7 +572,7 @@ class SessionLoop:
         return max(ATTEMPT_SECONDS_MIN, min(share, self._servers.patience))
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
-        """Find a server that has lost its ensemble and answers reads; serve there meanwhile."""
+        """Find a read-only server, and send requests there during the search."""
         for address in self._servers:
             connection = None
             try:
@@ -593,13 +591,12 @@ class SessionLoop:
             return
 
     def _new_connection(self, stream: trio.abc.Stream) -> SessionConnection:
-        window = self._config.in_flight
         return SessionConnection(
-            stream, self.zxid, window, self._clock, self._on_event, self._on_room
+            stream, self.zxid, self._config.in_flight, self._clock, self._on_event, self._on_room
         )
 
     def _replace(self, connection: SessionConnection, session: Session) -> None:
-        """Move to a connection with a session, from one without, if there is one."""
+        """Move to a connection with a session, and drop the read-only one if there is one."""
         _log.info("session %#x attached", session.id)
         asked = self._config.session_timeout
         if session is not self.session and session.timeout < asked:
@@ -632,7 +629,7 @@ class SessionLoop:
                     self._fail(error)
 
     def _check_credential(self, connection: SessionConnection, scheme: str, reply: Reply) -> None:
-        """When a credential that was good is refused now, no connection can do what was asked."""
+        """Fail the client if the server refuses a credential: no connection would work."""
         if reply.error:
             error = refused_identity(scheme)
             connection.refused = error.reason

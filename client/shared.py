@@ -1,7 +1,4 @@
-"""One client for a whole process: connected at its first use, and anew after a fork.
-
-`client.ending` closes it at the end of the process.
-"""
+"""One client for a whole process. It connects at its first use, and again after a fork."""
 
 import threading
 from collections.abc import AsyncIterator, Callable
@@ -18,16 +15,16 @@ from coord.client import Away, Client, ClientConfig, connect, ending
 from coord.client.bridge import TrioThread, trio_thread
 from coord.client.client import running
 from coord.client.config import Overrides
-from coord.client.forks import FORGETTERS, notice_fork
+from coord.client.ending import FORGETTERS, notice_fork
 from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
 
 LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)
-"""What a shared client gives for a path without connecting."""
+"""The methods whose results a shared client returns without connecting."""
 
 
 class _Lasting:
-    """What a shared client gives for a path: as the client, it connects when it is used."""
+    """A shared client's queue, counter or similar object. It connects at its first use."""
 
     def __init__(self, client: "Sharing", make: Callable[[Client], Any]) -> None:
         self._client = client
@@ -45,11 +42,11 @@ class _Lasting:
             self._made = client, self._thread.ask(partial(self._make, client))
         return self._made[1]
 
-    __repr__ = object.__repr__  # which asks no server
+    __repr__ = object.__repr__  # must not connect
 
 
 def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a method of the shared client that is this one of Client, whose result may last."""
+    """Return the shared client's version of a method in LASTING."""
     made = get_type_hints(function)["return"]
     remote = flavour.remote_class(get_origin(made) or made)
     assert remote is not None
@@ -75,7 +72,7 @@ class Sharing:
 
     @classmethod
     def of(cls, hosts: str | ClientConfig, overrides: Overrides) -> Self:
-        """Return the one for these settings."""
+        """Return the shared client for these settings."""
         config = attrs.evolve(ClientConfig.of(hosts), **overrides)
         found: Self = _clients.setdefault((cls, config), cls(config))
         return found
@@ -85,11 +82,11 @@ class Sharing:
         self.forget()
 
     def forget(self) -> None:
-        """Have no connection: that of the process which forked is its own."""
+        """Start without a connection. A fork calls this: the connection belongs to the parent."""
         self._opening = threading.Lock()
         self._opened: tuple[ThreadScope, Client] | None = None
 
-    __repr__ = object.__repr__  # which asks no server
+    __repr__ = object.__repr__  # must not connect
 
     @property
     def _thread(self) -> TrioThread:
@@ -106,9 +103,9 @@ class Sharing:
             raise TimeoutError(f"there is no session yet: no server answered: {self._config.hosts}")
         try:
             if (opened := self._opened) is None:
-                scope = THREADS.block(trio_thread(), self._connect)
+                scope = ThreadScope(trio_thread(), self._connect)
                 scope.use()
-                # Its tasks outlive the caller: they have nothing of its context.
+                # The client's tasks outlive the caller, so they get an empty context.
                 self._opened = opened = scope, scope.open(Context())
             return opened
         finally:
@@ -118,17 +115,17 @@ class Sharing:
         return connect(self._config)
 
     def close(self) -> None:
-        """Close the session, if there is one and nothing is held in it."""
+        """Close the session if it has no holds."""
         if (opened := self._opened) is not None:
             scope, client = opened
-            with suppress(Away):  # only servers that give no session were found
+            with suppress(Away):  # only read-only servers were found
                 if client.session.holds:
                     return
             scope.__exit__(None, None, None)
 
 
 class EarlySharing(Sharing):
-    """Has its client before there is a connection, so that no event loop is blocked."""
+    """Returns the client before it is connected, so that no event loop is blocked."""
 
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[Client]:
@@ -165,10 +162,10 @@ def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> Any:
             with zk.lock("/locks/orders"):
                 ...
 
-    For request handlers and modules: there is no block. It connects at its first use, which waits
-    until there is a session, again after a fork, and closes the session when the process ends. A
-    child of `multiprocessing` may be given the client, too. Queues, counters and whatever else it
-    gives for a path may stand in a module as well.
+    Use it in request handlers and modules. The client needs no block. It connects at its first use,
+    which waits for a session, reconnects after a fork, and closes its session when the process
+    ends. You may pass it to a child of `multiprocessing`. Its queues, counters and similar objects
+    may be module globals too.
     """
     return SharedClient.of(hosts, overrides)
 

@@ -1,11 +1,11 @@
-"""Code that blocks, noticed from another thread and named with its line.
+"""Finds code that blocks Trio, and logs its line.
 
-While a task of Trio blocks, as in `time.sleep`, no other one runs, those of the client included: no
-ping is sent, no proof comes, and what is held is lost. Nothing in Trio can tell of that then. So a
-thread looks, once a second, whether Trio goes on while something is held.
+While a task blocks, as in `time.sleep`, the client's tasks cannot run: they send no ping, and holds
+are lost. Trio cannot report that itself. So during a hold a thread checks once a second that Trio
+is making progress.
 
-A body that waits for a thread, or is shielded, hinders nobody, but goes on after a loss: it is
-named as well.
+A body that waits for a thread or is shielded blocks nobody, but it goes on after a loss. Its line
+is logged too.
 """
 
 import os
@@ -24,23 +24,24 @@ from coord.client.logs import LibraryLog
 from coord.clock import monotonic
 
 PATIENCE_SECONDS = 1.0
-"""How long Trio may stand still, and a body go on; who looks does so as often."""
+"""How long Trio may block, or a body go on after a loss, before a warning; also the check
+interval."""
 
 _STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
 _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
-"""Where the code is that runs tasks."""
+"""The folders of the event loops."""
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parent}{os.sep}"
 _PATIENT = (str(Path(_CLIENT, "bridge.py")), str(Path(_CLIENT, "recipes", "leftovers.py")))
-"""What is shielded here: the wait for a body that runs elsewhere, and for what is given back."""
+"""The files whose shielded waits are expected: for a body in another thread, and for a release."""
 
 _log = LibraryLog("standstill")
 
 
 def line_of(thread: int) -> str | None:
-    """Return the line at which a thread is, of its program if there is one; None: at no one's.
+    """Return a thread's current line, in the program's code rather than a library's if possible.
 
-    Where the thread runs a loop, that is a line of the task which runs now.
+    If the thread runs an event loop, the line is that of the running task.
     """
     frame = sys._current_frames().get(thread)  # noqa: SLF001  (the way to ask)
     stack = reversed(traceback.extract_stack(frame)) if frame is not None else ()
@@ -96,7 +97,7 @@ def _installed_in(folder: Path) -> set[str]:
 
 
 def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]) -> None:
-    """Name the line at which a body goes on whose hold is lost, unless it ends soon."""
+    """Log the line of a body whose hold is lost, unless the body ends within 1 s."""
 
     async def look() -> None:
         await trio.sleep(PATIENCE_SECONDS)
@@ -116,7 +117,7 @@ def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]
 
 
 class Lookout(trio.abc.Instrument):
-    """Looks from a thread of its own whether Trio goes on, while that is worth knowing."""
+    """Checks from its own thread that Trio makes progress during a hold."""
 
     def __init__(self) -> None:
         self._trio = threading.get_ident()
@@ -128,16 +129,16 @@ class Lookout(trio.abc.Instrument):
         self._blocked: str | None = None
 
     def before_io_wait(self, _timeout: float) -> None:
-        """Hear that nothing is left to do."""
+        """Record that Trio is idle."""
         self._is_idle = True
 
     def after_io_wait(self, _timeout: float) -> None:
-        """Hear that tasks will run."""
+        """Record that Trio runs tasks."""
         self._is_idle = False
         self._turns += 1
 
     def look(self, *, is_needed: bool) -> None:
-        """Look from now on, or no longer; what was seen before is forgotten."""
+        """Turn the checks on or off, and forget the last finding."""
         self._blocked = None
         if is_needed != self._is_needed:
             change = trio.lowlevel.add_instrument if is_needed else trio.lowlevel.remove_instrument
@@ -148,12 +149,12 @@ class Lookout(trio.abc.Instrument):
             self._thread.start()
 
     def explain(self, reason: str) -> str:
-        """Return why something was lost, and what has blocked Trio meanwhile, if anything has."""
+        """Return the reason, with the line that blocked Trio if one did."""
         at = self._blocked
         return reason if at is None else f"{reason}, for Trio was blocked at {at}"
 
     def end(self) -> None:
-        """Look no longer, for good."""
+        """Stop the thread."""
         self.look(is_needed=False)
         self._over.set()
 
@@ -161,14 +162,14 @@ class Lookout(trio.abc.Instrument):
         looked, turns = monotonic(), -1
         while not self._over.wait(PATIENCE_SECONDS):
             before, looked = looked, monotonic()
-            has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process stood still
+            has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process was paused
             stands = self._is_needed and not self._is_idle and turns == self._turns
             turns = self._turns
             if has_run and stands and self._blocked is None:
                 self._blocked = line_of(self._trio)
                 if self._blocked is not None:
                     _log.warning(
-                        "Trio is blocked, and what is held will be lost, at %s: call what blocks"
+                        "Trio is blocked, and its holds will be lost, at %s: call what blocks"
                         " with trio.to_thread.run_sync",
                         self._blocked,
                     )

@@ -1,22 +1,22 @@
-"""How threads wait for the thread of their clients, and are told that a lock is lost.
+"""The blocking side of the bridge: threads wait for the Trio thread, and learn of a lost hold.
 
-A body that runs in a thread cannot be cancelled. When it has to end, what it waits for in this
-library ends at once, and so does each later use of the library, with the error that ends it.
+A body in a thread cannot be cancelled. When it has to end, its current and later calls of this
+library raise the error that ends it.
 
-A signal handler may raise anywhere in the main thread, as Ctrl-C and the time limits of Celery do.
-So from the moment the clients' thread is asked for something, whatever is raised here tells it.
+A signal handler, such as that of Ctrl-C or of Celery's time limits, may raise anywhere in the main
+thread. So once a request has gone to the Trio thread, every exception here must cancel it.
 """
 
 import re
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
 from functools import cached_property, partial
 from queue import Empty, SimpleQueue
 from types import TracebackType
-from typing import Any
+from typing import Any, ClassVar
 from weakref import ref
 
 from outcome import Error, Outcome, Value, capture
@@ -31,18 +31,18 @@ from coord.client.bridge import (
     Visit,
     awaited_by,
     is_abandoned,
-    is_own,
+    is_body_error,
     loss_in,
     take_back,
 )
 from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import ClientClosed
-from coord.client.remote import Flavour, Remote
+from coord.client.remote import Flavour, Remote, Work
 from coord.client.scopes import Enterable
 from coord.clock import monotonic
 
 LOOK_SECONDS = 1.0
-"""How often a thread that waits looks whether it was interrupted."""
+"""How often a waiting thread wakes to check for an interrupt."""
 
 Answers = SimpleQueue[Outcome[Any] | Visit]
 
@@ -50,11 +50,11 @@ _inside: ContextVar[tuple["ThreadBody", ...]] = ContextVar("_inside", default=()
 """The bodies that the caller is in, the outermost first."""
 
 _deadlines: ContextVar[tuple[list[float], ...]] = ContextVar("_deadlines", default=())
-"""When the caller waits no longer. A block empties its own, in whichever thread it ends."""
+"""The caller's deadlines. Each `fail_after` empties its own list, in whichever thread it ends."""
 
 
 class Ended(Exception):  # noqa: N818  (it says what happened)
-    """The body had to end, though no lock was lost: what comes out of its block tells why.
+    """The body had to end although no hold was lost, as after `term.resign()`.
 
     with zk.lead("/service") as term:
         term.resign()
@@ -64,12 +64,12 @@ class Ended(Exception):  # noqa: N818  (it says what happened)
 
 @contextmanager
 def fail_after(seconds: float) -> Iterator[None]:
-    """Let what waits in here raise TimeoutError once so many seconds have passed.
+    """Make the library's calls in this block raise TimeoutError after `seconds`.
 
         with client.blocking.fail_after(5), zk.lock("/locks/nightly"):
             print("got it in time")
 
-    What was waited for is given up, and leaves nothing behind. Only calls of this library end so.
+    The call gives up and leaves nothing on the servers. Other code is not interrupted.
     """
     deadline = [monotonic() + seconds]
     _deadlines.set((*filter(None, _deadlines.get()), deadline))
@@ -80,7 +80,7 @@ def fail_after(seconds: float) -> Iterator[None]:
 
 
 _asker = threading.local()
-"""As whom a thread waits in `client.recipes.lines`."""
+"""The thread's identity in `client.recipes.lines`."""
 
 
 def _waits_as() -> Asker:
@@ -88,33 +88,33 @@ def _waits_as() -> Asker:
 
 
 def _disown() -> None:
-    """Have no part in what was given up and is not cleaned up yet: this thread may wait for it."""
+    """Take a new identity: waiting behind an abandoned request is no deadlock."""
     _asker.who = object()
 
 
 def seconds_left() -> float | None:
-    """Return for how long the caller still waits; None: for as long as it takes."""
+    """Return the seconds until the caller's deadline; None without one."""
     deadlines = [at for each in _deadlines.get() for at in each]
     return max(0.0, min(deadlines) - monotonic()) if deadlines else None
 
 
 class ThreadBody:
-    """A body that runs here, while a task of the clients' thread waits for its end."""
+    """A body that runs in the calling thread while a Trio task waits for its end."""
 
     def __init__(self, thread: TrioThread) -> None:
         self.thread = thread
         self.loss: Exception | None = None
-        """What was raised to end it."""
+        """The error that was raised to end the body."""
         self._value: Any = None
         self._told: list[Callable[[], object]] = []
 
     @cached_property
     def body(self) -> Body:
-        """What the thread knows of it; made at its first use, for each of both keeps the other."""
+        """The Trio thread's side of this body. Made lazily, because the two form a cycle."""
         return Body(self.thread, self._on_over)
 
     def begin(self, value: Any) -> Any:
-        """Begin with what the thread has for it; return that as it is here."""
+        """Begin the body; return `value` wrapped for threads."""
         self.body.begin(value)
         self._value = value
         note_parent(threading.current_thread())
@@ -126,7 +126,7 @@ class ThreadBody:
         return wrapped
 
     def end(self, outcome: Outcome[Any]) -> None:
-        """End, perhaps as it had to."""
+        """Report the body's outcome to the Trio thread."""
         around = _inside.get()
         _inside.set(tuple(each for each in around if each is not self))
         if isinstance(outcome, Error) and any(outcome.error is each.loss for each in around):
@@ -145,14 +145,14 @@ class ThreadBody:
             raise
 
     def demand(self) -> None:
-        """Raise what ends it, if it has to end."""
+        """Raise the error that ends the body, if it has to end."""
         if self.body.is_over:
             over = Ended("the block of this body has ended from within")
             self.loss = self.loss or loss_in(self._value, self.thread) or over
-            raise self.loss.with_traceback(None)  # else it grows with each use
+            raise self.loss.with_traceback(None)  # else the traceback grows with each raise
 
     def on_lost(self, function: Callable[[], object]) -> None:
-        """Have a function called in a thread of its own as soon as the body has to end."""
+        """Call a function in a new thread as soon as the body has to end."""
         self.thread.ask(partial(self._tell, function))
 
     def _tell(self, function: Callable[[], object]) -> None:
@@ -177,7 +177,7 @@ def _around() -> Iterator[ThreadBody]:
 
 
 def _demand_bodies() -> None:
-    for inside in (*_around(), *_inside.get()):  # what another thread has left comes last
+    for inside in (*_around(), *_inside.get()):  # bodies that another thread has left come last
         inside.demand()
 
 
@@ -186,9 +186,10 @@ def _bodies() -> list[Body]:
 
 
 class _Exit:
-    """An `__exit__` that no interrupt prevents: one may come just before its first line.
+    """An `__exit__` that works even if an interrupt comes just before its first line.
 
-    A `with` statement gets it before it enters, and lets go of it at its end, however that comes.
+    A `with` statement fetches the bound method before it enters, and drops it however the block
+    ends. A weak reference notices the drop.
     """
 
     def __init__(self, leave: Callable[..., bool]) -> None:
@@ -204,7 +205,7 @@ class _Exit:
 
 
 class ThreadScope(ThreadBody, Enterable):
-    """A block: entered and left here, and in the clients' thread all the while."""
+    """A block that a thread enters and leaves, and that a Trio task keeps open."""
 
     forgotten = "nobody has entered this, so nothing is held: write `with` before it"
 
@@ -217,12 +218,12 @@ class ThreadScope(ThreadBody, Enterable):
         self._is_left = threading.Event()
         self._is_open = False
         self.exit: ref[Callable[..., bool]] | None = None
-        """What the `with` statement has of it."""
+        """The bound `__exit__` that the `with` statement holds."""
 
     def open(self, context: Context | None = None, asker: Asker | None = None) -> Any:
-        """Enter, and return what the thread has for the body, which has not begun.
+        """Enter the block and return its value, but do not begin the body.
 
-        context: that of the tasks in the thread; None: a copy of the caller's.
+        context: the context of the Trio tasks; None: a copy of the caller's.
         """
         _pause_at_exit()
         entered = Answers()
@@ -231,7 +232,7 @@ class ThreadScope(ThreadBody, Enterable):
             context = copy_context()
         block = context.run(Block, self.body, self._enter, tells, asker or _waits_as(), _bodies())
         self._hurry = block.life.cancel
-        self.thread.demand_another()
+        self.thread.check_caller()
         try:
             block.life.start()
             end = partial(_end_of, block.life, self._ended)
@@ -243,7 +244,7 @@ class ThreadScope(ThreadBody, Enterable):
         return value
 
     def __enter__(self) -> Any:
-        self.use()  # who must not enter it leaves it to who did
+        self.use()  # outside `try`: a second entry must not end the first
         try:
             asker = _waits_as()
             asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
@@ -252,8 +253,8 @@ class ThreadScope(ThreadBody, Enterable):
                 raise lost  # noqa: TRY301
             return self.begin(value)
         except BaseException:  # an interrupt, too: nobody else would leave the block
-            with suppress(Exception):  # why there is no body is raised already
-                self.__exit__(Abandoned, Abandoned(), None)  # nothing of it is done
+            with suppress(Exception):  # the original error is the one to raise
+                self.__exit__(Abandoned, Abandoned(), None)  # the block must not commit
             raise
 
     @_Exit
@@ -270,12 +271,12 @@ class ThreadScope(ThreadBody, Enterable):
             raise
 
     def let_go(self, _exit: object) -> None:
-        """Hear that the `with` statement is over, and has not left."""
+        """Leave the block if the `with` statement has ended without `__exit__`."""
         if self._is_open:
             self._give_up()
 
     def _give_up(self, hurry: Callable[[], object] = lambda: None) -> None:
-        """Leave it if it was not left, and wait a moment until that is done."""
+        """Leave the block if it is open, and wait up to 1 s for that."""
         if not self.thread.is_foreign:
             try:
                 self.body.end(Error(Abandoned()))
@@ -292,26 +293,28 @@ class ThreadScope(ThreadBody, Enterable):
 
     def _leave(self, error: BaseException | None, trace: TracebackType | None) -> bool:
         if self.thread.is_foreign or not self._is_open:
-            return False  # all of it belongs to the process that entered, or was left before
+            return False  # the block belongs to the parent process, or was left before
         self._is_open = False
         self.exit = None  # an interrupt that comes as `let_go` runs would be lost
         self.end(Value(None) if error is None else Error(error))
-        if self.thread.is_current:  # as where Python collects a generator that nobody has closed
+        if self.thread.is_current:  # the garbage collector closes a generator in the Trio thread
             return False
         outcome = self._until_left()
-        if isinstance(outcome, Error) and not (is_own(outcome, error) or is_abandoned(outcome)):
+        if isinstance(outcome, Error) and not (
+            is_body_error(outcome, error) or is_abandoned(outcome)
+        ):
             raise outcome.error
         if error is None and is_abandoned(outcome):
             _demand_bodies()
             raise _too_late(outcome)
         if error is not None:
-            error.__traceback__ = trace  # without its way through the thread
+            error.__traceback__ = trace  # omit the frames of the Trio thread
         return isinstance(outcome, Value)
 
     def _until_left(self) -> Outcome[Any]:
-        """Wait until it is left, which may take as long as others want: as at a double barrier.
+        """Wait for the block's exit, which may depend on other clients, as at a double barrier.
 
-        Who waits no longer, or has to end, cancels that after a moment.
+        The exit is cancelled within 1 s of the caller's deadline, or of the loss of an outer hold.
         """
         while True:
             try:
@@ -338,9 +341,9 @@ def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
 
 
 def _next(answers: Answers) -> Outcome[Any] | Visit:
-    """Return what comes next, or raise Empty once the caller waits no longer.
+    """Return the next answer, or raise Empty at the caller's deadline.
 
-    Python can miss an interrupt that comes just before a thread goes to sleep: it wakes to look.
+    The thread wakes each second, because Python can miss an interrupt just before a thread sleeps.
     """
     while (left := seconds_left()) is None or left > LOOK_SECONDS:
         with suppress(Empty):
@@ -349,11 +352,11 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
 
 
 def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
-    """Pause a thread that Python is about to stop, and say so; a holder goes on, to be told."""
+    """Pause a thread that Python is about to stop; return whether it paused. Holders go on."""
     if not PROCESS.pauses_caller or any(each.body.holds for each in _around()):
         return False
     give_up()
-    while PROCESS.pauses_caller:  # Python stops it a moment later, and nobody wants to hear why
+    while PROCESS.pauses_caller:  # Python stops the thread soon, without a traceback
         threading.Event().wait(UNWIND_SECONDS)
     return True
 
@@ -366,10 +369,10 @@ def _wait(
     *,
     is_block: bool = False,
 ) -> Any:
-    """Return what came out. Who waits no longer gives up, and waits until all is cleaned up.
+    """Return the result. At a deadline or an interrupt, give up and wait for the cleanup.
 
-    refuse: takes what came out all the same.
-    is_block: whether giving up takes back what came out.
+    refuse: gets a result that arrived after the interrupt.
+    is_block: whether giving up releases the result.
     """
     try:
         while isinstance(outcome := _next(answers), Visit):
@@ -393,22 +396,17 @@ def _wait(
 
 
 class Threads(Flavour):
-    """A call returns when it is done."""
+    """The flavour in which a call blocks."""
 
-    names = {"__aenter__": "__enter__", "__aexit__": "__exit__", "aclose": "close"}
-    names |= {"__aiter__": "__iter__", "__anext__": "__next__"}
+    names: ClassVar[dict[str, str]] = {"__aenter__": "__enter__", "__aexit__": "__exit__"}
+    names |= {"aclose": "close", "__aiter__": "__iter__", "__anext__": "__next__"}
 
     def explain(self, text: str | None) -> str | None:
-        """Return it as it is written without Trio."""
+        """Remove `await` and `async` from a docstring."""
         return text and re.sub(r"\bawait |\basync (?=with |for )", "", text)
 
-    def call(
-        self,
-        remote: Remote,
-        function: Callable[[], Awaitable[Any]],
-        make: Callable[..., Errand] = Errand,
-    ) -> Any:
-        """Run it in the thread, and return what it returns."""
+    def call(self, remote: Remote, function: Work, make: Callable[..., Errand] = Errand) -> Any:
+        """Run the function in the Trio thread, and return its result."""
         _pause_at_exit()
         thread, answers = remote._thread, Answers()  # noqa: SLF001
         errand = make(thread, function, answers.put, _waits_as(), _bodies())
@@ -425,19 +423,5 @@ class Threads(Flavour):
                 errand.give_up()
             raise
 
-    def block(
-        self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
-    ) -> ThreadScope:
-        """Return a context manager that is entered and left in the thread."""
-        return ThreadScope(thread, enter)
 
-    def inside(self, thread: TrioThread) -> ThreadBody:
-        """Return a body that runs here."""
-        return ThreadBody(thread)
-
-    def name(self, name: str) -> str:
-        """Return what a method of Trio's protocols is called here."""
-        return self.names.get(name, name)
-
-
-THREADS = Threads()
+THREADS = Threads(ThreadScope, ThreadBody)

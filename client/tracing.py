@@ -1,9 +1,9 @@
-"""Traces and figures for OpenTelemetry: needs the extra `coord[opentelemetry]`.
+"""Traces and metrics for OpenTelemetry. Needs the extra `coord[opentelemetry]`.
 
     async with connect(hosts, instruments=[OpenTelemetryInstrument()]) as zk:
 
-Each request is a span in the trace of the task that makes it. Paths are attributes of spans, and of
-the figures of locks, but not of those of requests: there would be too many series.
+Each request is a span in the trace of its task. Spans and the metrics of locks have the path as an
+attribute. The metrics of requests do not: there would be too many series.
 """
 
 from opentelemetry import metrics, trace
@@ -14,7 +14,7 @@ from coord.wire.numbers import EventType
 
 
 class OpenTelemetryInstrument(Instrument):
-    """Spans of requests; figures of requests, events, states and locks."""
+    """Makes spans of requests, and metrics of requests, events, states and locks."""
 
     def __init__(
         self, tracer: trace.Tracer | None = None, meter: metrics.Meter | None = None
@@ -36,7 +36,7 @@ class OpenTelemetryInstrument(Instrument):
         self._events = counter("coord.client.watch_events", description="Events of watches.")
         self._states = counter("coord.client.states", description="Changes to each state.")
         self._spans: dict[Call, Span] = {}
-        """Of requests under way; each has its reply, so none stays."""
+        """The spans of the requests in flight; `reply` removes each."""
 
     def request(self, call: Call) -> None:  # noqa: D102
         name = call.opcode.name.lower()

@@ -23,9 +23,8 @@ import attrs
 from coord import jute
 from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl
 from coord.client.connection import Decode, Pending
-from coord.client.errors import OutcomeUnknown, ReplyLost
+from coord.client.errors import OutcomeUnknown, ReplyLost, refusal
 from coord.client.logs import LibraryLog
-from coord.client.refusals import refusal
 from coord.client.scopes import Forgettable
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen

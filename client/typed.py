@@ -44,7 +44,7 @@ import attrs
 
 from coord.client import lost_replies
 from coord.client.calls import Calls
-from coord.client.errors import ReplyLost, Telling
+from coord.client.errors import PicklableError, ReplyLost
 from coord.client.operations import Operations
 from coord.client.recipes import multi, once
 from coord.client.recipes.lines import Lines
@@ -78,7 +78,7 @@ _JSON_NAMES = {dict: "an object", list: "a list", str: "a text", bool: "true or 
 _JSON_NAMES |= {int: "a whole number", float: "a number", type(None): "null"}
 
 
-class BadData(Telling, ValueError):  # noqa: N818  (named after what is there)
+class BadData(PicklableError, ValueError):  # noqa: N818  (a public name)
     """The data do not decode to an object of the class.
 
     try:
@@ -329,12 +329,15 @@ def _describe(error: BaseException, _cls: type | None) -> str:
     return says if isinstance(says, str) and says else str(error) or type(error).__name__
 
 
-JSON = Codec(cast(Any, None))
+JSON = object.__new__(Codec)
 """The default codec.
 
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 """
-object.__delattr__(JSON, "converter")  # `Codec.__getattr__` makes it at its first use
+# `Codec()` would import cattrs and run attrs. `Codec.__getattr__` makes the converter when needed.
+object.__setattr__(JSON, "loads", from_json)
+object.__setattr__(JSON, "dumps", to_json)
+object.__setattr__(JSON, "name", "JSON")
 _OF_JSON: dict[str, object] = {}
 
 

@@ -1,7 +1,7 @@
-"""What a caller waited for when its time was up, and the time limit of `wait=3`.
+"""Notes that say what a cancelled call waited for, and the time limit of `wait=3`.
 
-The time limits of Trio and asyncio raise errors of their own, which the library never sees. It sees
-the cancellation, and adds notes to that: a traceback shows them above the error.
+The timeouts of Trio and asyncio raise their own errors, which the library never sees. It sees the
+cancellation and adds notes to it. A traceback shows the notes above the error.
 """
 
 import math
@@ -9,12 +9,11 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from datetime import timedelta
 from functools import cache
-from numbers import Number
 from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.client.arguments import refuse_odd_flags
+from coord.client.arguments import numbers, refuse_odd_flags
 from coord.client.instruments import State
 from coord.client.logs import LibraryLog
 from coord.client.scopes import scope
@@ -29,7 +28,7 @@ _log = LibraryLog("waiting")
 
 
 def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
-    """Note in a cancellation which wait it has ended. Of waits within, only a request stays."""
+    """Note the wait on a cancellation. Of the notes of inner waits, only a request's stays."""
     notes = [f"waited for {what}"]
     earlier = getattr(cancelled, "__notes__", ())
     notes += [each for each in earlier if each.startswith(f"waited for {_REPLY}")]
@@ -40,7 +39,7 @@ def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
 
 @contextmanager
 def waiting_for(what: str, loop: SessionLoop) -> Iterator[None]:
-    """Note in a cancellation of a block what the block waited for."""
+    """If the block is cancelled, note what it waited for."""
     try:
         yield
     except (trio.Cancelled, BaseExceptionGroup) as cancelled:
@@ -58,19 +57,21 @@ def awaited(cancelled: BaseException) -> str:
     return "; ".join(getattr(cancelled, "__notes__", ()))
 
 
-def patiently(
+def with_wait_limit(
     wait: object, make: Callable[..., AbstractAsyncContextManager[Value]]
 ) -> AbstractAsyncContextManager[Value]:
-    """Return the block that `make(wait=…)` gives, for an argument that may be a number of seconds.
+    """Return the block of `make(wait=…)`, with a time limit if `wait` is a number of seconds.
 
-    0 and 1 are False and True. A number below 0 is no limit, as for Python's own locks.
+    0 and 1 mean False and True. A negative number means no limit, as for Python's own locks.
     """
+    if isinstance(wait, bool):
+        return make(wait=wait)
     seconds: Any = wait.total_seconds() if isinstance(wait, timedelta) else wait
-    if isinstance(seconds, int) and seconds == 1 and wait is not True:
+    if isinstance(seconds, int) and seconds == 1:
         _tell_of_one()
-    elif wait is not True and isinstance(wait, Number | timedelta) and float(seconds) > 0:
+    elif isinstance(wait, numbers.Number | timedelta) and float(seconds) > 0:
         return _entered_within(float(seconds), make)
-    elif not isinstance(seconds, Number):
+    elif not isinstance(seconds, numbers.Number):
         try:
             refuse_odd_flags(wait=wait)
         except ValueError:
@@ -92,7 +93,7 @@ async def _entered_within(
         try:
             async with make(wait=True) as value:
                 limit.deadline = math.inf
-                if limit.cancel_called:  # in the same moment: the body must not begin cancelled
+                if limit.cancel_called:  # the limit has just passed: do not begin the body
                     await trio.lowlevel.checkpoint()
                 yield value
         except (trio.Cancelled, BaseExceptionGroup) as cancelled:

@@ -1,8 +1,8 @@
-"""Which parts of this client wait for changes, and of what.
+"""The client's record of its watches and of the tasks that wait for them.
 
-Servers keep watches for a connection, not for a session, so whoever waits is also told when a
-connection is lost, and asks again. Nothing here waits for anybody: notices are flags and bounded
-queues, set in the order of the wire.
+Servers keep watches per connection, not per session. So a lost connection wakes every waiter, which
+then sets its watch again. Nothing here waits: notices are flags and bounded queues, set in wire
+order.
 """
 
 from collections import deque
@@ -18,7 +18,7 @@ from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
 
 EVENTS_MAX = 10_000
-"""Events kept for one consumer; more become a gap, which it has to be ready for anyway."""
+"""The limit of events kept for one consumer. Beyond it, the kept events become a gap."""
 
 EVENT_TYPES = frozenset(EventType)
 
@@ -30,7 +30,7 @@ _TOLD = {
         {EventType.NODE_CREATED, EventType.NODE_DELETED, EventType.NODE_CHILDREN_CHANGED}
     ),
 }
-"""Which events concern whom. Whoever waits for children waits for their parent to come, too."""
+"""The events that wake each kind of waiter. A waiter for children also waits for their parent."""
 
 
 @frozen
@@ -38,15 +38,13 @@ class Change:
     """One change of a znode, as the server told of it."""
 
     kind: EventType
-    """What happened."""
     path: str
-    """To which znode."""
     zxid: int
     """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9."""
 
 
 class Waiter:
-    """Somebody who waits for changes of one znode: a flag that is up when there may be one."""
+    """A flag that is raised when one znode may have changed."""
 
     __slots__ = ("_raised", "kind", "path")
 
@@ -66,7 +64,7 @@ class Waiter:
         self._raised.set()
 
     def lower_flag(self) -> None:
-        """Say that what is read from now on will be known."""
+        """Clear the flag, just before reading the znode."""
         if self._raised.is_set():
             self._raised = trio.Event()
 
@@ -76,7 +74,7 @@ class Waiter:
 
 
 class EventListener:
-    """Somebody who wants each event of a znode, or of a whole subtree, as it comes."""
+    """Gets each event of a znode or a subtree as it arrives."""
 
     def __init__(self, path: str, *, recursive: bool) -> None:
         self.path = path
@@ -84,11 +82,12 @@ class EventListener:
         self.asked = False
         """Whether the server was ever asked for the watch."""
         self.asking: Callable[[Reply], None] | None = None
-        """What waits for the reply to that question; None when it was not put, or is answered."""
+        """The callback of the addWatch request in flight; None without one."""
         self.standing = False
         """Whether the server has the watch now."""
         self.piecemeal = False
-        """Whether there is no such watch, but one-shot ones that reads have set, below the path."""
+        """Whether one-shot watches below the path replace the persistent watch (servers before
+        3.6)."""
 
     def concerns(self, change: Change) -> bool:
         """Whether it is an event of this listener."""
@@ -106,21 +105,21 @@ class EventListener:
         return path == self.path or path.startswith(below)
 
     def stand(self, reply: Reply) -> None:
-        """Begin, if this is a good reply: from here on the server has the watch."""
+        """Handle the reply to addWatch. After a success the server has the watch."""
         if not reply.error:
             self.standing = True
 
     def push(self, change: Change) -> None:
-        """Hear of an event. Returns at once."""
+        """Handle an event, without waiting."""
         raise NotImplementedError
 
     def drop(self, since: float) -> None:
-        """Hear that events may be missing since then. Returns at once."""
+        """Handle the loss of the watch, without waiting. Events after `since` may be missing."""
         raise NotImplementedError
 
 
 class EventQueue(EventListener):
-    """Somebody who takes events one by one, later."""
+    """A listener that queues events for a consumer."""
 
     def __init__(self, path: str, *, recursive: bool) -> None:
         super().__init__(path, recursive=recursive)
@@ -128,7 +127,7 @@ class EventQueue(EventListener):
         self._wake = trio.Event()
 
     def stand(self, reply: Reply) -> None:
-        """Begin, if this is a good reply, with a gap: nothing is known of what was before."""
+        """Handle the reply to addWatch. A success queues a gap."""
         super().stand(reply)
         if self.standing:
             self._break()
@@ -147,7 +146,7 @@ class EventQueue(EventListener):
         self._wake.set()
 
     def _break(self) -> None:
-        """Name a gap, but once."""
+        """Queue a gap, unless the last item is one."""
         if not self._changes or self._changes[-1] is not None:
             self._changes.append(None)
 
@@ -161,7 +160,7 @@ class EventQueue(EventListener):
         return self._changes.popleft()
 
     def keep(self, number: int) -> None:
-        """Forget what is kept but for the last events, and a gap if there are fewer."""
+        """Keep only the last `number` events. If there are fewer, keep the gaps too."""
         left = sum(change is not None for change in self._changes)
         are_there = left >= number
         while left > number or (are_there and self._changes and self._changes[0] is None):
@@ -178,25 +177,25 @@ Who = TypeVar("Who", Waiter, EventListener)
 
 
 class WatchRegistry:
-    """Everybody who waits for changes, by path."""
+    """All waiters and listeners, by path."""
 
     def __init__(self) -> None:
         self._waiters: dict[str, list[Waiter]] = {}
         self._listeners: dict[str, list[EventListener]] = {}
         self._armed: set[tuple[str, WatcherType]] = set()
         self.is_piecemeal = False
-        """Whether the servers know of no watches of subtrees. Those before 3.6 close the connection
-        over the question, so it is asked but once."""
+        """Whether the servers lack persistent watches. Servers before 3.6 close the connection on
+        addWatch, so the client asks only once."""
         self._left: deque[Waiter | EventListener] = deque()
 
     def wait_for(self, path: str, kind: WatcherType) -> Waiter:
-        """Register somebody who waits. The flag is up."""
+        """Register a waiter, whose flag is raised at first."""
         waiter = Waiter(path, kind)
         self._waiters.setdefault(path, []).append(waiter)
         return waiter
 
     def listen(self, listener: EventListener) -> None:
-        """Register somebody who wants each event."""
+        """Register a listener."""
         listeners = self._listeners.setdefault(listener.path, [])
         if any(each.recursive is not listener.recursive for each in listeners):
             # Servers before 3.9 keep one watch of one mode for a path and a connection.
@@ -207,15 +206,15 @@ class WatchRegistry:
 
     @contextmanager
     def asking(self, listener: EventListener) -> Iterator[Callable[[Reply], None]]:
-        """Give a listener its watch while a block runs: call what this yields with the reply.
+        """Yield the callback for the reply to a listener's addWatch request.
 
-        On servers before 3.9 the last watch set on a znode replaces those of another mode. So while
-        the question is under way nobody sets one that could replace it, and after it those who
-        wait, for children above all, read again.
+        On servers before 3.9, a new watch on a znode replaces those of another mode. So reads set
+        no conflicting watch while the request is in flight, and the znode's waiters read again
+        after it.
         """
 
         def stand(reply: Reply) -> None:
-            if listener.asking is stand:  # else whoever asked was cancelled, and asks again
+            if listener.asking is stand:  # else the request was cancelled, and will be repeated
                 listener.asking = None
                 listener.stand(reply)
                 self._raise_flags(listener.path)
@@ -230,32 +229,32 @@ class WatchRegistry:
                 self._raise_flags(listener.path)
 
     def _raise_flags(self, path: str) -> None:
-        """Let those who wait read again: their own watches may have been replaced, or left out."""
+        """Make the waiters read again: their watches may have been replaced or skipped."""
         for waiter in self._waiters.get(path, ()):
             waiter.raise_flag()
 
     def disturb(self, path: str) -> None:
-        """Hear that the user has set or removed watches of a znode, on which others may rest.
+        """Make all watchers of a znode set their watches again, after the user changed its watches.
 
-        A server takes all watches of a connection there for one's own, and those before 3.9 keep
-        only one: so everybody asks again.
+        A server does not tell the user's watches from the recipes', and servers before 3.9 keep
+        only one per znode and connection.
         """
         self._raise_flags(path)
         for listeners in self._listeners.values():
             for each in listeners:
                 if each.path == path or (each.piecemeal and each.covers(path)):
-                    each.standing, each.asking = False, None  # so is what was asked before
+                    each.standing, each.asking = False, None  # a request in flight is void too
                     each.drop(trio.current_time())
 
     def leave(self, who: Waiter | EventListener) -> None:
-        """Register that somebody does not wait any longer. Safe wherever garbage is collected."""
+        """Queue a waiter or listener for removal. Safe to call from a finalizer."""
         self._left.append(who)
 
     def arms(self, path: str, kind: WatcherType) -> bool:
-        """Whether a read should set a watch; then it is counted as set.
+        """Return whether a read should set a watch, and record the watch if so.
 
-        Where a listener has its own watch on the same znode, that one tells already, and a second
-        one would replace it on servers before 3.9.
+        A listener's watch on the same znode already reports the changes, and a second watch would
+        replace it on servers before 3.9.
         """
         for each in self._listeners.get(path, ()):
             stands = each.asking is not None or (each.standing and not each.piecemeal)
@@ -265,7 +264,7 @@ class WatchRegistry:
         return True
 
     def notify(self, notification: Notification) -> None:
-        """Tell everybody whom a notification concerns."""
+        """Pass a notification to its waiters and listeners."""
         event = notification.event
         if event.event_type not in EVENT_TYPES:
             return
@@ -295,7 +294,7 @@ class WatchRegistry:
                 listener.drop(since)
 
     def sweep(self) -> Iterator[tuple[str, WatcherType]]:
-        """Forget those who have left; yield the watches that nobody needs any longer."""
+        """Remove those that have left; yield the watches that nobody needs any longer."""
         while self._left:
             who = self._left.popleft()
             if isinstance(who, EventListener):
@@ -307,14 +306,14 @@ class WatchRegistry:
                         yield who.path, kind
 
     def _is_needed(self, path: str, kind: WatcherType) -> bool:
-        """Whether somebody still rests on a watch. All may rest on that of `exists`."""
+        """Whether a watch is still needed. Any waiter may rely on the data watch of `exists`."""
         waiters = self._waiters.get(path, ())
         return self._is_listened_to(path) or any(
             kind in (WatcherType.DATA, w.kind) for w in waiters
         )
 
     def _is_listened_to(self, path: str) -> bool:
-        """Whether a listener rests on the watches of a znode, or has its own there."""
+        """Whether a listener relies on the watches of a znode."""
         if path in self._listeners:
             return True
         at_all = (each for listeners in self._listeners.values() for each in listeners)
@@ -356,10 +355,10 @@ class WatchRegistry:
 
 
 class WatchSet:
-    """The znodes that somebody waits for at once, while a block runs.
+    """The znodes that one task waits for while a block runs.
 
-    Before each reading `expect` what is read, so that no change after it is missed; `forget` what
-    the latest round did not read.
+    Call `begin`, then `expect` before each read, so that no later change is missed. `wait` drops
+    the znodes that were not expected since `begin`.
     """
 
     def __init__(self, watches: WatchRegistry) -> None:
@@ -368,7 +367,7 @@ class WatchSet:
         self._expected: set[tuple[str, WatcherType]] = set()
 
     def begin(self) -> None:
-        """Begin a new round of reading."""
+        """Start a new series of reads."""
         self._expected.clear()
 
     def expect(self, path: str, kind: WatcherType) -> None:
@@ -380,7 +379,7 @@ class WatchSet:
         self._waiters[key].lower_flag()
 
     async def wait(self) -> None:
-        """Wait for a change of anything that was read in this round."""
+        """Wait for a change of any znode that was expected since `begin`."""
         for key in self._waiters.keys() - self._expected:
             self._watches.leave(self._waiters.pop(key))
         async with trio.open_nursery() as nursery:

@@ -1,21 +1,21 @@
 """The states of znodes as async iterators: the first at once, then the latest after each change.
 
-Changes that come faster than they are consumed melt into one, so nothing grows; the final state is
-always given. For each event by itself see `client.events`.
+Changes that come faster than the consumer are coalesced, so memory does not grow. The final state
+always arrives. For single events see `client.events`.
 
-None of them ends by itself. Leaving the loop is enough to be rid of one, as is `aclose`, or the end
-of an `async with` around it: soon after, the watch is taken back from the server. A loop in another
-task, or thread, ends when its iteration is closed.
+An iteration never ends by itself. To stop it, leave the loop, call `aclose`, or leave an `async
+with` around it. The client removes the server's watch soon after. Closing an iteration also ends a
+loop over it in another task or thread.
 """
 
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
 
 from coord.client.calls import Calls
 from coord.client.feed import Feed
-from coord.client.znodes import Stat, Tree, Znode, writing
+from coord.client.znodes import Tree, Znode, writing
 from coord.wire.errors import NoNode
 from coord.wire.numbers import WatcherType
 
@@ -23,7 +23,7 @@ Item = TypeVar("Item")
 
 
 class Iteration(Generic[Item]):
-    """What all iterators here share: they can be closed, or just dropped."""
+    """An async iterator over changes. Close it, or just drop it."""
 
     _is_closed = True
 
@@ -49,15 +49,15 @@ class Iteration(Generic[Item]):
                     return await self._next()
             finally:
                 self._waiting.discard(waiting)
-        self._leave()  # once more, for what it has begun to wait for as it was closed
+        self._leave()  # again: `_next` may have registered more during the close
         raise StopAsyncIteration
 
     def take_back(self, item: Item) -> None:
-        """Give again what did not reach who had asked for it. For the client's own use."""
+        """Yield again an item that did not reach the caller. For the client's own use."""
         self._returned.append(item)
 
     async def aclose(self) -> None:
-        """Stop; a loop that waits ends. The server is soon told to forget the watch."""
+        """Stop the iteration and any loop over it. The server's watch is removed soon after."""
         self.stop()
 
     async def __aenter__(self) -> Self:
@@ -75,7 +75,7 @@ class Iteration(Generic[Item]):
         self.stop()
 
     def stop(self) -> None:
-        """As `aclose`, which does not wait for anything either."""
+        """Like `aclose`, but synchronous."""
         if not self._is_closed:
             self._is_closed = True
             for each in self._waiting:
@@ -83,85 +83,72 @@ class Iteration(Generic[Item]):
             self._leave()
 
     async def _next(self) -> Item:
-        """Return what comes next."""
+        """Return the next item."""
         raise NotImplementedError
 
     def _leave(self) -> None:
-        """Give up what was registered."""
+        """Unregister from the watch registry."""
         raise NotImplementedError
 
 
-class Watch(Iteration[Znode | None]):
+class ZnodeWatch(Iteration[Item | None]):
+    """Reads one znode after each change; yields None while it is missing."""
+
+    _kind: ClassVar[WatcherType]
+
+    def __init__(self, calls: Calls, path: str) -> None:
+        self._waiter = calls.watches.wait_for(path, self._kind)
+        super().__init__(calls, path)
+        self._last_key: tuple[int, ...] | None = None
+
+    async def _next(self) -> Item | None:
+        while True:
+            await self._waiter.wait()
+            self._waiter.lower_flag()
+            try:
+                item, key = await self._read_or_none()
+            except BaseException:
+                self._waiter.raise_flag()  # the next call must read again
+                raise
+            if key != self._last_key:
+                self._last_key = key
+                return item
+
+    def _leave(self) -> None:
+        self._calls.watches.leave(self._waiter)
+
+    async def _read_or_none(self) -> tuple[Item | None, tuple[int, ...]]:
+        while True:
+            try:
+                return await self._read()
+            except NoNode:
+                if await self._calls.exists(self._path, watch=True) is None:
+                    return None, ()
+
+    async def _read(self) -> tuple[Item, tuple[int, ...]]:
+        """Read with a watch. Return the state, and a key that differs for each state."""
+        raise NotImplementedError
+
+
+class Watch(ZnodeWatch[Znode]):
     """The states of one znode; None while it is missing."""
 
-    def __init__(self, calls: Calls, path: str) -> None:
-        self._waiter = calls.watches.wait_for(path, WatcherType.DATA)
-        super().__init__(calls, path)
-        self._last: tuple[int, int, int] | None = None
-        self._has_last = False
+    _kind = WatcherType.DATA
 
-    async def _next(self) -> Znode | None:
-        while True:
-            await self._waiter.wait()
-            self._waiter.lower_flag()
-            try:
-                znode = await self._read()
-            except BaseException:
-                self._waiter.raise_flag()  # whoever goes on has yet to learn of the change
-                raise
-            state = None if znode is None else writing(znode.stat)
-            if not self._has_last or state != self._last:
-                self._has_last, self._last = True, state
-                return znode
-
-    def _leave(self) -> None:
-        self._calls.watches.leave(self._waiter)
-
-    async def _read(self) -> Znode | None:
-        while True:
-            try:
-                return await self._calls.get(self._path, watch=True)
-            except NoNode:
-                if await self._calls.exists(self._path, watch=True) is None:
-                    return None
+    async def _read(self) -> tuple[Znode, tuple[int, ...]]:
+        znode = await self._calls.get(self._path, watch=True)
+        return znode, writing(znode.stat)
 
 
-class ChildrenWatch(Iteration[list[str] | None]):
+class ChildrenWatch(ZnodeWatch[list[str]]):
     """The children of one znode, sorted by name; None while it is missing."""
 
-    def __init__(self, calls: Calls, path: str) -> None:
-        self._waiter = calls.watches.wait_for(path, WatcherType.CHILDREN)
-        super().__init__(calls, path)
-        self._last: tuple[int, int, int] | None = None
-        self._has_last = False
+    _kind = WatcherType.CHILDREN
 
-    async def _next(self) -> list[str] | None:
-        while True:
-            await self._waiter.wait()
-            self._waiter.lower_flag()
-            try:
-                found = await self._read()
-            except BaseException:
-                self._waiter.raise_flag()
-                raise
-            names, state = None, None
-            if found is not None:
-                names, stat = sorted(found[0]), found[1]
-                state = (stat.czxid, stat.pzxid, hash(tuple(names)))
-            if not self._has_last or state != self._last:
-                self._has_last, self._last = True, state
-                return names
-
-    def _leave(self) -> None:
-        self._calls.watches.leave(self._waiter)
-
-    async def _read(self) -> tuple[list[str], Stat] | None:
-        while True:
-            try:
-                return await self._calls.children(self._path, watch=True)
-            except NoNode:
-                if await self._calls.exists(self._path, watch=True) is None:
-                    return None
+    async def _read(self) -> tuple[list[str], tuple[int, ...]]:
+        names, stat = await self._calls.children(self._path, watch=True)
+        names.sort()
+        return names, (stat.czxid, stat.pzxid, hash(tuple(names)))
 
 
 class TreeWatch(Iteration[Tree]):

@@ -1,6 +1,7 @@
-"""What is read: a znode, and a subtree as it was at one moment."""
+"""The results of reads: a Stat, a znode, and a subtree at one moment."""
 
 import datetime
+import os
 import struct
 from collections.abc import Iterator, Mapping
 from types import TracebackType
@@ -18,7 +19,7 @@ _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 class Stat(NamedTuple):
-    """What is known of a znode besides its data.
+    """A znode's metadata.
 
     stat = await zk.exists("/a")
     print(stat.version, stat.mtime.isoformat(), stat.mtime - stat.ctime)
@@ -49,7 +50,7 @@ class Stat(NamedTuple):
 
     @classmethod
     def of(cls, stat: records.StatRecord) -> "Stat":
-        """Return what came over the wire."""
+        """Convert the wire's record."""
         return cls(
             stat.czxid,
             stat.mzxid,
@@ -84,10 +85,9 @@ class Stat(NamedTuple):
 
 
 def writing(stat: Stat) -> tuple[int, int, int]:
-    """Return what differs whenever the data do.
+    """Return a key that changes with each write of the data.
 
-    Versions begin again in a znode that was deleted and made anew, and zxids in an ensemble that
-    has replaced another one.
+    Versions restart in a znode that was created again, and zxids restart in a new ensemble.
     """
     return stat.czxid, stat.mzxid, stat.mtime_ms
 
@@ -102,7 +102,7 @@ class Znode(NamedTuple):
     data: bytes
     """Its data; b"" also where the znode holds null."""
     stat: Stat
-    """The rest."""
+    """Its metadata."""
 
     @classmethod
     def read(cls, body: bytes) -> "Znode":
@@ -128,6 +128,14 @@ def parent_of(path: str) -> str:
 def child_of(path: str, name: str) -> str:
     """Return the path of a child."""
     return f"/{name}" if path == "/" else f"{path}/{name}"
+
+
+def new_marker(*, dashes: bool = False) -> str:
+    """Return a random UUID as text, for a unique name. The module `uuid` is slow to import."""
+    digits = os.urandom(16).hex()
+    variant = "89ab"[int(digits[16], 16) % 4]
+    parts = digits[:8], digits[8:12], "4" + digits[13:16], variant + digits[17:20], digits[20:]
+    return ("-" if dashes else "").join(parts)
 
 
 class Nodes:
@@ -168,7 +176,7 @@ class Nodes:
 class Tree(Mapping[str, Znode]):
     """The znodes of a subtree as they all were at one moment; empty while there is no root.
 
-    It never changes, but while it is kept the next change costs a copy of the whole.
+    A tree is immutable. While you keep one, the next change costs a copy of the whole tree.
 
         with cache.snapshot() as tree:
             primary = tree["/primary"].data
@@ -211,4 +219,4 @@ class Tree(Mapping[str, Znode]):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Nothing is given up: a tree lives as long as somebody refers to it."""
+        """Do nothing: a tree lives as long as it is referenced."""

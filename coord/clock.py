@@ -7,12 +7,11 @@ which is not in `sys.modules`. time-machine changes the C functions, but only fo
 
 import sys
 from importlib.machinery import BuiltinImporter, ModuleSpec
-from importlib.util import module_from_spec
 from typing import Any, Final
 
 import trio
 
-_time: Final[Any] = module_from_spec(ModuleSpec("time", BuiltinImporter))  # type: ignore[arg-type]
+_time: Final[Any] = BuiltinImporter.create_module(ModuleSpec("time", None))
 BuiltinImporter.exec_module(_time)
 
 _BOOT: Final = getattr(_time, "CLOCK_BOOTTIME", getattr(_time, "CLOCK_MONOTONIC", None))

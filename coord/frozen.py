@@ -31,27 +31,35 @@ class _Empty:
 
 _OWN: Final = frozenset({*vars(_Empty), "__slots__"})
 _ADDED: Final = sorted(vars(attrs.frozen(_Empty)).keys() - _OWN)
-_ORDER: Final = ("__lt__", "__le__", "__gt__", "__ge__")
 
 
 class _Placeholder:
-    """An attribute of a class that attrs has not written yet."""
+    """An attribute that attrs has not written yet. All classes share one for each name."""
 
-    __slots__ = ("_cls", "_make_twin", "_name")
+    __slots__ = ("_name",)
 
-    def __init__(self, make_twin: Callable[[], type]) -> None:
-        self._make_twin = make_twin
+    def __init__(self, name: str) -> None:
+        self._name = name
 
-    def __set_name__(self, cls: type, name: str) -> None:
-        self._cls, self._name = cls, name
-
-    def __get__(self, instance: object, owner: type | None = None) -> object:
-        _complete(self._cls, self._make_twin())
-        for base in self._cls.__mro__:
+    def __get__(self, instance: object, owner: type) -> object:
+        deferred = [cls for cls in owner.__mro__ if cls in _twin_makers]
+        # Bases first: once a class has a real method, its `super()` meets no placeholder.
+        for cls in reversed(deferred):
+            if (make_twin := _twin_makers[cls]) is not None:
+                _complete(cls, make_twin())
+        for base in owner.__mro__[owner.__mro__.index(deferred[0]) :]:
             if self._name in vars(base):
                 found = vars(base)[self._name]
                 return found.__get__(instance, owner) if hasattr(found, "__get__") else found
         raise AttributeError(self._name)
+
+
+_PLACEHOLDERS: Final = {name: _Placeholder(name) for name in _ADDED}
+_OF_ORDER: Final = {name: _Placeholder(name) for name in ("__lt__", "__le__", "__gt__", "__ge__")}
+_OF_DEFINE: Final = {name: _Placeholder(name) for name in ("__attrs_own_setattr__",)}
+
+_twin_makers: Final[dict[type, Callable[[], type] | None]] = {}
+"""Every deferred class, and what makes its twin; None once the class is complete."""
 
 
 def _complete(cls: type, twin: type) -> None:
@@ -65,6 +73,7 @@ def _complete(cls: type, twin: type) -> None:
         else:
             with suppress(AttributeError):
                 delattr(cls, name)
+    _twin_makers[cls] = None
 
 
 def _deferred(decorator: Callable[..., type], cls: type | None = None, **options: Any) -> Any:
@@ -72,38 +81,48 @@ def _deferred(decorator: Callable[..., type], cls: type | None = None, **options
     if cls is None:
         return partial(_deferred, decorator, **options)
     make: Any = partial(type(cls), cls.__name__, cls.__bases__)
-    annotations = get_annotations(cls)
-    written = {**vars(cls), "__annotations__": annotations, "__qualname__": cls.__qualname__}
-    for name in ("__dict__", "__weakref__"):
-        written.pop(name, None)
+    written = vars(cls).copy()
+    annotations = written.get("__annotations__") or get_annotations(cls)  # lazy since Python 3.14
+    written.update(__annotations__=annotations, __qualname__=cls.__qualname__)
+    written.pop("__dict__", None)
+    written.pop("__weakref__", None)
+    body = written | _PLACEHOLDERS
+    if options.get("order"):
+        body |= _OF_ORDER
+    if decorator is attrs.define:
+        body |= _OF_DEFINE
+    slots = [field for field, kind in annotations.items() if not _is_class_variable(kind)]
+    for field in slots:
+        body.pop(field, None)
+    body["__slots__"] = _own_slots(cls, slots)
+    made = make(body)
+    # The twin is made from a copy, because attrs changes the class that it is given.
+    _twin_makers[made] = lambda: decorator(make(written), **options)
+    _redirect_super(written.values(), made)
+    return made
 
-    def make_twin() -> type:
-        return decorator(make(written), **options)  # of a copy: attrs changes what it is given
 
-    fields = [name for name, kind in annotations.items() if not _is_class_variable(kind)]
-    body = {name: value for name, value in written.items() if name not in fields}
+def _own_slots(cls: type, fields: list[str]) -> tuple[str, ...]:
+    if cls.__bases__ == (object,):
+        return (*fields, "__weakref__")
     inherited = {name for base in cls.__mro__[1:] for name in vars(base).get("__slots__", ())}
     if any(base.__weakrefoffset__ for base in cls.__bases__):
         inherited.add("__weakref__")
-    body["__slots__"] = tuple(name for name in (*fields, "__weakref__") if name not in inherited)
-    added = [*_ADDED, *(_ORDER if options.get("order") else ())]
-    if decorator is attrs.define:
-        added.append("__attrs_own_setattr__")
-    made = make(body | {name: _Placeholder(make_twin) for name in added})
-    _redirect_super(written.values(), made)
-    return made
+    return tuple(name for name in (*fields, "__weakref__") if name not in inherited)
 
 
 def _redirect_super(members: Iterable[object], cls: type) -> None:
     """`super()` finds its class in a cell that all methods of the class share."""
     for method in members:
-        if isinstance(method, FunctionType) and method.__closure__:
+        if type(method) is FunctionType and method.__closure__:
             for name, cell in zip(method.__code__.co_freevars, method.__closure__, strict=True):
                 if name == "__class__":
                     cell.cell_contents = cls
 
 
 def _is_class_variable(annotation: object) -> bool:
+    if isinstance(annotation, type):  # the usual case, in which a failing `getattr` is slow
+        return False
     return getattr(annotation, "__origin__", annotation) is ClassVar
 
 

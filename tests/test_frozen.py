@@ -100,6 +100,14 @@ def test_whatever_comes_first_finds_what_attrs_makes(use):
     assert outcome(use, classes(frozen)) == outcome(use, classes(attrs))
 
 
+def test_a_plain_subclass_reaches_the_methods_of_a_class_that_was_never_used():
+    class Shifted(classes(frozen).Labelled):
+        def __init__(self, x):
+            super().__init__(x + 1, label="shifted")
+
+    assert repr(Shifted(1)) == "<shifted at Shifted(x=2, y=7)>"
+
+
 def test_threads_may_be_first_together():
     start = threading.Barrier(4)
 
@@ -126,16 +134,17 @@ def test_a_pickle_opens_in_a_process_that_has_not_used_the_class():
 
 
 EACH_CLASS = """
-import gc, inspect, coord.cli.hold, coord.cli.shell.running, coord.client.blocking, coord.server
-from coord.frozen import _Placeholder
+import inspect, coord.cli.hold, coord.cli.shell.running, coord.client.blocking, coord.server
+from coord.frozen import _twin_makers
 
-found = [each for each in gc.get_objects() if isinstance(each, _Placeholder)]
-twins = {each._cls: each._make_twin for each in found}
+twins = {cls: make_twin for cls, make_twin in _twin_makers.items() if make_twin}
 assert len(twins) > 100
 for cls, make_twin in twins.items():
     twin = make_twin()
     cls.__attrs_attrs__
-    assert (cls.__slots__, vars(cls).keys()) == (twin.__slots__, vars(twin).keys()), cls
+    of_bases = {name for base in cls.__mro__[1:] for name in vars(base).get("__slots__", ())}
+    assert cls.__slots__ == twin.__slots__, cls
+    assert vars(cls).keys() ^ vars(twin).keys() <= of_bases, cls  # attrs repeats their descriptors
     for each in vars(cls).values():
         method = getattr(each, "fget", getattr(each, "__func__", each))
         if inspect.isfunction(method):

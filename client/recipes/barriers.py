@@ -33,7 +33,6 @@ counted until its session expires. A member that dies or fails inside does not h
 and the barrier does not tell them of the failure.
 """
 
-import uuid
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -53,6 +52,7 @@ from coord.client.scopes import scope
 from coord.client.session import Session
 from coord.client.waiting import waiting_for
 from coord.client.watch_registry import WatchSet
+from coord.client.znodes import new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
@@ -103,7 +103,7 @@ class Barrier:
             print("closed now:", await gate.is_closed())
         await gate.open()
         """
-        return await self._close(uuid.uuid4().hex)
+        return await self._close(new_marker())
 
     async def open(self) -> bool:
         """Open it, whoever closed it; return False when it was open already.
@@ -157,7 +157,7 @@ class Barrier:
         """
         session = await self._calls.loop.attached()
         parent = self._full.rpartition("/")[0]
-        znode = BarrierZnode(session, parent or "/", uuid.uuid4().hex, self._full)
+        znode = BarrierZnode(session, parent or "/", new_marker(), self._full)
         try:
             if not await self._close(znode.marker):
                 raise NodeExists(self.path)
@@ -246,7 +246,7 @@ class DoubleBarrier(Acquirer):
         await self._refuse_kazoos()
         while True:
             session = await self.calls.loop.attached()
-            member = Participant(Leftover(session, self.members, uuid.uuid4().hex))
+            member = Participant(Leftover(session, self.members, new_marker()))
             with suppress(SessionExpired, Displaced):
                 async with self._attempt(member):
                     path = f"{self.members}/{member.leftover.marker}-"

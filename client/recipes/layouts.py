@@ -27,13 +27,14 @@ own layout the two are the same.
 """
 
 import re
-import uuid
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Literal, TypeVar
+from types import MappingProxyType
+from typing import Literal, NamedTuple, TypeVar
 
 import attrs
 
+from coord.client.znodes import new_marker
 from coord.frozen import frozen
 from coord.lazy import lazy_pattern
 
@@ -65,8 +66,7 @@ class Contender:
     kind: Kind = attrs.field(order=False)
 
 
-@frozen
-class Layout:
+class Layout(NamedTuple):
     """How the contenders of one library are named."""
 
     prefixes: Mapping[Kind, str]
@@ -78,7 +78,7 @@ class Layout:
     """Whether markers are written with dashes."""
     container: bool
     """Whether the servers delete the parent once the last contender has gone."""
-    aliases: Mapping[Kind, tuple[str, ...]] = attrs.field(factory=dict)
+    aliases: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
     """The prefixes of the aliases, by which other libraries see the contender."""
     sign: str = ""
     """The hexadecimal digits with which its markers begin."""
@@ -102,8 +102,7 @@ class Layout:
 
     def marker(self) -> str:
         """Return a new unique marker."""
-        unique = uuid.uuid4()
-        return self.sign + (str(unique) if self.dashes else unique.hex)[len(self.sign) :]
+        return self.sign + new_marker(dashes=self.dashes)[len(self.sign) :]
 
 
 BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
@@ -151,7 +150,7 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
     # Curator compares an unknown name with the numbers of the others. A name that begins with a
     # letter comes last. "00a..." would come before 0100000000, and each would wait for the other.
-    return attrs.evolve(_COORD, aliases=aliases, sign=_SIGN)
+    return _COORD._replace(aliases=aliases, sign=_SIGN)
 
 
 _COORD_LOCK = _known_as({"write": ("__lock__", "-lock-")})
@@ -185,7 +184,7 @@ _CURATOR = _curators({"lock-": "write"})
 _CURATOR_SHARED = _curators({"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"})
 _CURATOR_LATCH = _curators({"latch-": "write"})
 # go-zookeeper takes Curator's and kazoo's names for contenders too.
-_ZK = attrs.evolve(_theirs("_c_{marker}-", {"lock-": "write", "__": "write"}), sign=_SIGN)
+_ZK = _theirs("_c_{marker}-", {"lock-": "write", "__": "write"})._replace(sign=_SIGN)
 
 _GO = lazy_pattern(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
 _UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
@@ -231,8 +230,7 @@ SEEN: dict[LayoutName, Layout] = {
 """The layouts by which `describe_lock` parses contenders of every kind."""
 
 
-@frozen
-class SemaphoreLayout:
+class SemaphoreLayout(NamedTuple):
     """The paths of a semaphore in one library; {path} is filled in."""
 
     door: str

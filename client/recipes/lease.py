@@ -27,7 +27,6 @@ three times per duration.
 """
 
 import math
-import uuid
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
@@ -45,7 +44,7 @@ from coord.client.recipes.queue import Queue
 from coord.client.scopes import scope
 from coord.client.session import DRIFT, MARGIN
 from coord.client.watch_registry import WatchSet
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import Stat, Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
@@ -232,7 +231,7 @@ class LeaseContender(Acquirer):
     async def _acquire(self, *, wait: bool) -> Place:
         self._ends.clear()  # a decorated function takes the lease with us at each call
         session = await self.calls.loop.attached()
-        marker = uuid.uuid4().hex
+        marker = new_marker()
         path = f"{self.parent}/term-{marker}"
         term = LeaseTerm(session, self.parent, marker, path)
         try:

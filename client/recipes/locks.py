@@ -22,7 +22,7 @@ from coord.client.recipes.strays import Sweeping
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.transactions import Transaction
-from coord.client.waiting import patiently, waiting_for
+from coord.client.waiting import waiting_for, with_wait_limit
 from coord.client.watch_registry import WatchSet
 from coord.frozen import define
 from coord.wire.errors import SessionExpired, ZooKeeperError
@@ -174,7 +174,7 @@ class ReadHeld(Held):
         """
         self._demand_block()
         queue = attrs.evolve(self._source, kind="upgrade", base=self._place)
-        return patiently(wait, partial(hold, Held, self.path, queue))
+        return with_wait_limit(wait, partial(hold, Held, self.path, queue))
 
 
 AnyHeld = TypeVar("AnyHeld", bound=Held)

@@ -17,7 +17,6 @@ clock: even if that jumps ahead, one of them has really passed. An operation tha
 for half an hour therefore raises OutcomeUnknown, and does not trust a missing mark.
 """
 
-import uuid
 from contextlib import suppress
 
 import attrs
@@ -27,7 +26,7 @@ from coord.client.calls import Calls
 from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
 from coord.client.recipes import multi
 from coord.client.recipes.multi import MultiFailed
-from coord.client.znodes import Stat
+from coord.client.znodes import Stat, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiResult
@@ -69,7 +68,7 @@ class Operation:
     """The parent of the mark. It must exist."""
     name: str
     """The operation's name in errors, such as "add"."""
-    marker: str = attrs.field(factory=lambda: uuid.uuid4().hex, init=False)
+    marker: str = attrs.field(factory=new_marker, init=False)
     _began: float = attrs.field(init=False)
 
     @_began.default

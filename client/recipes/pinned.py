@@ -12,8 +12,7 @@ import attrs
 from coord import jute
 from coord.client.calls import Calls
 from coord.client.connection import Decode, Pending
-from coord.client.errors import BLOCK_ENDED, LockLost, SessionChanged
-from coord.client.refusals import refusal
+from coord.client.errors import BLOCK_ENDED, LockLost, SessionChanged, refusal
 from coord.client.session import Session
 from coord.client.transactions import Guard
 from coord.frozen import frozen

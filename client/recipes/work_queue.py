@@ -28,7 +28,6 @@ an entry may be worked on twice; `claim.finish()` writes the result exactly once
 """
 
 import random
-import uuid
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -49,9 +48,9 @@ from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
 from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
-from coord.client.waiting import patiently, waiting_for
+from coord.client.waiting import waiting_for, with_wait_limit
 from coord.client.watch_registry import WatchSet
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import Stat, Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import (
     BadVersion,
@@ -458,7 +457,7 @@ class Claims(Acquirer):
             await self._bury(session, bucket, name, znode)
             return None
         path = f"{self.places.taken}/{name}"
-        leftover = ClaimZnode(session, self.places.taken, uuid.uuid4().hex, path)
+        leftover = ClaimZnode(session, self.places.taken, new_marker(), path)
         attempt = znode.stat.version + 1
         claimed = Claimed(leftover, path, bucket=bucket, data=znode.data, attempt=attempt)
         try:
@@ -615,7 +614,7 @@ class WorkQueue:
         raised. After its last attempt the entry is dead. Raises ValueError if kazoo has entries in
         the queue.
         """
-        return patiently(wait, partial(claim, self._claims, self.path))
+        return with_wait_limit(wait, partial(claim, self._claims, self.path))
 
     async def size(self) -> int:
         """Return the number of entries, claimed or not; dead ones are not counted.

@@ -1,9 +1,9 @@
 """Recipes in their rare moments: late replies, a suspended process, another writer in between."""
 
 import json
+import os
 import random
 import time
-import uuid
 from functools import partial
 
 import attrs
@@ -15,6 +15,7 @@ from coord.client import mirror
 from coord.client.feed import READS_MIN
 from coord.client.recipes import lease_holder, strays
 from coord.client.recipes.health import HealthCheck
+from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
 from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
 
@@ -375,11 +376,11 @@ async def test_a_change_returns_the_value_of_the_attempt_that_was_applied(
     fake, zk, monkeypatch, add_one
 ):
     """The first attempt arrives after the second has read another value."""
-    marker = uuid.uuid4()
-    monkeypatch.setattr(uuid, "uuid4", lambda: marker)
+    monkeypatch.setattr(os, "urandom", bytes)  # every marker is the same
+    marker = new_marker()
     await zk.create("/n", b"1")
     fake.drop_request(OpCode.MULTI, then=partial(fake.tree.put, "/n", b"10"))
-    fake.before(OpCode.MULTI, partial(fake.tree.put, f"/n/op-{marker.hex}", b"1"))
+    fake.before(OpCode.MULTI, partial(fake.tree.put, f"/n/op-{marker}", b"1"))
     assert await add_one(zk) == 2
 
 

@@ -72,7 +72,7 @@ class GoLock:
 @pytest.fixture
 def released(monkeypatch):
     """Let the layout "zk" give the names that it gives in the releases."""
-    monkeypatch.setitem(LOCKS, "zk", attrs.evolve(LOCKS["zk"], sign=""))
+    monkeypatch.setitem(LOCKS, "zk", LOCKS["zk"]._replace(sign=""))
 
 
 # Never both inside.

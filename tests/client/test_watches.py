@@ -241,7 +241,7 @@ async def test_more_events_than_are_kept_are_a_gap(fake, zk, fill):
     grow(fake, "/a")
     async with zk.events("/a", recursive=True, fill=fill) as events:
         await anext(events)
-        queue = events._record.events if fill else events._stream
+        queue = events._feed.events if fill else events._stream
         change = Change(SET, "/a", fake.tree.zxid)
         for _ in range(EVENTS_MAX):
             queue.push(change)
