@@ -185,17 +185,21 @@ class Pending:
         """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
         reply = self.reply
         if reply.error:
-            error = refusal(reply.error, self.request, own)
-            if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
-                error.add_note(
-                    "a server's disk is nearly full, so writes that take room are refused:"
-                    " `coord status` says where to make room"
-                )
-            raise error
+            # No variable for it: a cycle through this frame would keep a dropped watch alive.
+            raise self._error_of(reply, own)
         if decode is not None:
             return decode(reply.body)
         record = EXCHANGES[self.opcode][1]
         return None if record is None else jute.decode(record, reply.body)[0]
+
+    def _error_of(self, reply: Reply, own: Callable[[str], str]) -> Exception:
+        error = refusal(reply.error, self.request, own)
+        if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
+            error.add_note(
+                "a server's disk is nearly full, so writes that take room are refused:"
+                " `coord status` says where to make room"
+            )
+        return error
 
     def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:
         """Return the request as `zk.pending()` shows it."""

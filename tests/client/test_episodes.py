@@ -1,0 +1,205 @@
+"""After an outage, a watch or a call from another thread, a client is as it was before."""
+
+import asyncio  # noqa: TID251
+from functools import partial
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import asyncio_tasks, blocking, testing, threads
+from coord.client.ending import PROCESS
+from coord.wire.errors import ThrottledOp
+from coord.wire.numbers import OpCode
+from tests.client.waiting import cut_off, leave, until_quiet
+from tests.episodes import twice_async
+
+MAY_DIFFER = {
+    "since": "a clock",
+    "heard_at": "a clock",
+    "Session.proofs": "clocks",
+    "Session.id": "a new session has its own",
+    "Session.password": "a new session has its own",
+    "_zxid": "grows with each write",
+    "zxid": "grows with each write",
+    "_last_ordered_zxid": "grows with each write",
+    "_xid": "numbers the requests",
+    "_numbered": "numbers the requests",
+    "_failed_passes": "reset when the connection is lost, if it has lasted",
+    "ServerList._order": "the next server is tried",
+    "ServerList._reached": "the next server is tried",
+}
+MAY_GROW = {"open_stream": "the test's servers", "_open_stream": "the same", "stream": "the same"}
+
+
+async def broken(fake, zk):
+    fake.cut()
+
+
+async def away(fake, zk):
+    leave(fake, 3)
+    await zk.exists("/a")
+
+
+async def expired(fake, zk):
+    await zk.create("/mine", ephemeral=True)
+    fake.expire(zk.session.id)
+
+
+async def read_only(fake, zk):
+    fake.alone = {1, 2, 3}
+    fake.cut()
+    await zk.exists("/a")
+    assert zk.state is client.State.READ_ONLY
+    fake.alone = set()
+
+
+async def reply_lost(fake, zk):
+    fake.drop_reply(OpCode.CREATE2)
+    await zk.create("/mine", ephemeral=True)
+    await zk.delete("/mine")
+
+
+async def request_lost(fake, zk):
+    fake.drop_request(OpCode.CREATE2)
+    await zk.create("/mine", ephemeral=True)
+    await zk.delete("/mine")
+
+
+async def given_up_while_away(fake, zk):
+    async with cut_off(fake):
+        with trio.move_on_after(2):
+            await zk.set("/a", b"never sent")
+
+
+async def never_answered(fake, zk):
+    fake.mute = {OpCode.EXISTS}
+    with trio.move_on_after(1):
+        await zk.exists("/a")
+    fake.mute = set()
+    fake.cut()
+
+
+async def refused(fake, zk):
+    fake.refuse_next(OpCode.SET_DATA, ThrottledOp.code)
+    with pytest.raises(ThrottledOp):
+        await zk.set("/a", b"")
+    with pytest.raises(ValueError, match="must be bytes"):
+        await zk.set("/a", "text")
+
+
+async def more_than_fit(fake, zk):
+    async with zk.batch() as batch:
+        for _ in range(25):
+            batch.exists("/a")
+        leave(fake, 1)
+
+
+WATCHES = {
+    "data": lambda zk: zk.watch("/a"),
+    "missing": lambda zk: zk.watch("/none"),
+    "children": lambda zk: zk.watch_children("/a"),
+    "children of none": lambda zk: zk.watch_children("/none"),
+    "tree": lambda zk: zk.watch_tree("/a"),
+    "events": lambda zk: zk.events("/a", recursive=True),
+    "filled events": lambda zk: zk.events("/a", fill=True),
+}
+
+
+async def watched(watch, outage, fake, zk):
+    async with watch(zk) as changes:
+        await anext(changes)
+        await outage(fake, zk)
+        await zk.set("/a", b"changed")
+        with trio.move_on_after(2):
+            async for _ in changes:
+                pass
+
+
+async def dropped(watch, fake, zk):
+    await anext(watch(zk))
+
+
+OUTAGES = [broken, away, expired, read_only, reply_lost, request_lost, given_up_while_away]
+EPISODES = {each.__name__: each for each in (*OUTAGES, never_answered, refused, more_than_fit)}
+for name, watch in WATCHES.items():
+    EPISODES[f"{name}, dropped"] = partial(dropped, watch)
+    EPISODES[f"{name}, broken"] = partial(watched, watch, broken)
+    EPISODES[f"{name}, expired"] = partial(watched, watch, expired)
+
+
+def task_names(nursery):
+    tasks = nursery.child_tasks
+    below = [name for task in tasks for each in task.child_nurseries for name in task_names(each)]
+    return sorted([task.name for task in tasks] + below)
+
+
+@pytest.mark.parametrize("episode", EPISODES.values(), ids=EPISODES)
+async def test_a_client_is_as_new_after(fake, episode):
+    async def until_idle(zk):
+        await episode(fake, zk)
+        await trio.sleep(6)
+        await zk.sync()
+        await until_quiet()
+        assert counting.counts().under_way == 0
+        assert task_names(zk._nursery) == tasks
+        assert [each.watched() for each in fake.connections if each.watched()] == []
+
+    fake.tree.put("/a", b"")
+    counting = client.CountingInstrument()
+    async with fake.connect(read_only=True, in_flight=10, instruments=[counting]) as zk:
+        await zk.sync()
+        await trio.sleep(2)  # a shorter connection would count as a failure
+        tasks = task_names(zk._nursery)
+        counters = {"Instruments._instruments": "counters"}
+        await twice_async(zk, until_idle, may_differ=MAY_DIFFER | counters, may_grow=MAY_GROW)
+
+
+# Threads and asyncio.
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with blocking.entered(testing.ensemble(replicas=1)) as ensemble:
+        yield ensemble
+
+
+def bridge_state(servers):
+    """What the bridge keeps outside of any client."""
+    tasks = servers._thread.ask(lambda: len(servers._thread._nursery.child_tasks))
+    inside = threads._inside.get(), dict(asyncio_tasks._inside)
+    return tasks, inside, threads.seconds_left(), len(PROCESS._clients)
+
+
+def in_a_thread(servers):
+    with servers.connect() as zk, servers.connect() as other:
+        with zk.lock("/x"), pytest.raises(TimeoutError), blocking.fail_after(0.02):
+            with other.lock("/x"):
+                pass
+        with pytest.raises(client.LockLost), zk.lock("/x"):
+            servers.expire(zk)
+            list(zk.watch("/none"))
+        zk.value("/v").update(lambda data: data)
+
+
+def in_a_task(servers):
+    async def main():
+        async with client.asyncio.entered(servers._target.connect()) as zk:
+            async with zk.lock("/x"):
+                await zk.value("/v").update(lambda data: data)
+            with pytest.raises(client.LockLost):
+                async with zk.lock("/x"):
+                    servers.expire(zk)
+                    await asyncio.sleep(60)
+            assert asyncio.current_task().cancelling() == 0
+            assert [len(each) for each in asyncio_tasks._inside.values()] == [1]  # the client's
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("episode", [in_a_thread, in_a_task])
+def test_the_bridge_keeps_nothing_of_a_program(servers, episode):
+    before = bridge_state(servers)
+    for _ in range(2):
+        episode(servers)
+        assert bridge_state(servers) == before
