@@ -309,11 +309,6 @@ class Replica:
         counts = link.level >= SEVENTH_RULES
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
-        if link.peer == self.node.leader:
-            self._lose_changes()
-            self._send_writes_again()
-            self._barriers.ask_again()
-            self._tell_addresses(own=True)
 
     def unlinked(self, link: Link) -> None:
         """Forget a link whose socket is closed."""
