@@ -286,3 +286,28 @@ def test_a_client_that_waits_for_a_lease_is_cut_when_the_state_is_distrusted():
     served.clients.admission.suspend(served.clients.now_ms)
     assert client.is_cut
     assert served.clients.admission.waiting == []
+
+
+def test_a_local_session_that_was_barred_here_has_expired_for_a_reader_too():
+    served, session_id = Served(), LOCAL_IDS.start + 1
+    password = password_of(served.machine.settings.password_key, session_id)
+    assert served.client().attach(session_id, password).timeout_ms == 0
+    served.pass_time(LEASE_OVER_MS)
+    served.pass_time(READ_ONLY_AFTER_MS + 1)
+    assert greeted(served, session_id, password).session.timeout_ms == 0
+
+
+def test_with_long_timeouts_a_replica_waits_longer_before_it_is_read_only():
+    served = Served(session_timeouts_ms=(20_000, 40_000))
+    served.pass_time(LEASE_OVER_MS)
+    for duration_ms, is_read_only in ((10_000, False), (1, True)):
+        served.pass_time(duration_ms)
+        assert served.clients.admission.is_read_only == is_read_only
+
+
+def test_a_reader_that_only_takes_its_replies_is_not_silent(served):
+    reader = greeted(served)
+    reader.get("/a")
+    reader.connection.sent(0)
+    served.pass_time(reader.session.timeout_ms + 1)
+    assert not reader.is_cut

@@ -8,7 +8,8 @@ import pytest
 from coord import jute
 from coord.operations.table import KINDS, RequestKind
 from coord.replica import audit
-from coord.state.permissions import gathered
+from coord.replica.messages import ChangeReply
+from coord.state.permissions import SUPER, gathered
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
@@ -88,3 +89,16 @@ def test_who_only_looks_is_not_told(client, entries):
     look = r.AlterRequest(r.ReconfigRequest("ttl=true", None, None, -1), is_trial=True)
     frame = pack(">ii", 1, OpCode.ALTER) + jute.encode(look)
     assert [*audit.entries(client.connection.caller, "", frame, (0, -102, b""))] == entries == []
+
+
+def test_a_change_of_the_ensemble_and_a_path_that_is_no_text_are_told(served, client, entries):
+    client.send_frame(pack(">iii", 1, OpCode.DELETE, 2) + b"/\xff" + pack(">i", -1))
+    served.commit()
+    client.connection.caller.identities += (SUPER,)
+    client.send(OpCode.RECONFIG, r.ReconfigRequest(None, "3", None, -1))
+    changes = served.clients.pending_changes
+    changes.replied(ChangeReply(changes.take()[0].token, 0, -8, b""))
+    for request, reply in changes.passed(0):
+        served.clients.change_answered(request, reply.error, reply.body)
+    told = [(entry["operation"], entry["result"] == "OK") for entry in entries]
+    assert told == [("delete", False), ("reconfig", False)]

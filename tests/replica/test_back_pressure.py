@@ -5,7 +5,7 @@ from struct import pack, unpack_from
 import pytest
 
 from coord import jute
-from coord.replica import connections
+from coord.replica import back_pressure, connections
 from coord.replica.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_MAX
 from coord.replica.outbox import FINISH_MS
 from coord.wire.opcodes import OpCode
@@ -250,3 +250,32 @@ def test_costly_reads_have_their_time_anew_in_each_round(served, client):
     pressure.spent(connection, 1, 2)
     assert (pressure.may_read(connection, 2), connection.parking) == (False, True)
     assert pressure.may_read(connection, 3)
+
+
+def test_a_turn_that_is_used_up_asks_for_the_next_one(served, client, other):
+    pressure = served.clients.back_pressure
+    for each in (client, other):
+        pressure.park(each.connection)
+    pressure.release = lambda _connection: pressure.answered(TURN_BYTES + 1)
+    served.clients.go_on()
+    assert (other.connection.parking, pressure.can_go_on) == (True, True)
+
+
+def test_when_all_have_parked_too_much_only_clients_that_park_are_paused(served, monkeypatch):
+    monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.PARKED_BYTES)
+    parks, writes = served.attached(), served.attached()
+    parks.ask([sync(0), *(get(xid) for xid in range(1, 20))])
+    touched_by_tick(served)
+    for client in (parks, writes):
+        client.ask([put(99, b"")])
+    assert (parks.connection.paused, writes.connection.paused) == (True, False)
+
+
+@limited(session_timeouts_ms=(30_000, 30_000))
+def test_a_client_may_read_nothing_for_its_whole_session_timeout(served, client):
+    client.ask([get(xid) for xid in range(COUNT)])
+    for _ in range(30):
+        touched_by_tick(served, 1000)
+    assert not client.is_cut
+    touched_by_tick(served, 1)
+    assert client.is_cut

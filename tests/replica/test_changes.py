@@ -396,3 +396,43 @@ def test_a_leader_forgets_the_requests_and_observations_of_its_last_epoch(ensemb
     changes.forget()
     assert list(changes.answers(leader.machine, leader.applied.index, leader.now_ms)) == []
     assert (changes._heard, changes._placed) == ({}, {})
+
+
+def test_a_lost_disk_gets_no_vote_by_itself_where_readmit_is_manual(ensemble):
+    lost, changes = ensemble.followers[0], ensemble[ensemble.leader].replica.changes
+    changes._settings = attrs.evolve(changes._settings, readmits=False)
+    ensemble.stop(lost)
+    ensemble.hosts[lost].wipe()
+    ensemble.start(lost)
+    ensemble.run(5000)
+    assert not ensemble.node(ensemble.leader).membership.counts(*ensemble.node(lost).disk)
+
+
+def test_the_lead_stays_after_a_dry_run_and_is_not_handed_to_a_replica_that_is_away(ensemble):
+    leader, (heir, away) = ensemble.leader, ensemble.followers
+    client = superuser(ensemble, leader)
+    assert alter(ensemble, client, f"leader={heir}", is_trial=True).refusal == ""
+    ensemble.stop(away)
+    ensemble.run(1500)
+    assert "does not follow" in alter(ensemble, client, f"leader={away}").refusal
+    assert ensemble.leader == leader
+
+
+def test_a_removed_leader_hands_a_reconfig_back(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    superuser(ensemble, leader.id).send(
+        OpCode.RECONFIG, ReconfigRequest(None, str(leader.id), None, -1)
+    )
+    ensemble.until(lambda: leader.node.is_settled and not leader.node.membership.is_voter)
+    request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    leader.changes.ask(9, ChangeRequest(5, OpCode.RECONFIG, request), leader.now_ms)
+    answers = leader.changes.answers(leader.machine, leader.node.last_index, leader.now_ms)
+    assert list(answers) == [(9, ChangeReply(5, 0, ConnectionLoss.code, b""))]
+
+
+def test_the_leader_records_a_new_address_once(ensemble):
+    changes, moved = ensemble[ensemble.leader].replica.changes, ensemble.followers[0]
+    changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
+    ensemble.run(500)
+    assert ensemble.node(moved).configuration.member(moved).client_address == "new:1"
+    assert changes._placed == {}

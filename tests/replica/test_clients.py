@@ -9,7 +9,7 @@ from coord.operations import batch
 from coord.operations.context import Login
 from coord.operations.sessions import AttachRequest, Internal
 from coord.replica.clients import CHECKS_PER_MS, Clients
-from coord.replica.connections import GREETING_MS
+from coord.replica.connections import GREETING_MS, KEPT_PAUSE_BYTES
 from coord.replica.outbox import NOWHERE
 from coord.replica.refusals import LINES_MAX, SAID_AGAIN_MS, RefusalLog
 from coord.state.permissions import SUPER
@@ -416,3 +416,21 @@ def test_requests_and_replies_stay_counted_after_a_reset_and_a_close(served, cli
         end(served.clients)
         after = served.clients.request_counts()
         assert (after.received, after.sent) == (before.received + 1, before.sent + 1)
+
+
+def test_auth_overtakes_parked_requests_and_a_malformed_one_closes_nothing(client):
+    client.sync()
+    client.send_frame(pack(">ii", -4, OpCode.AUTH) + b"\0")
+    client.send(OpCode.AUTH, AuthRequest(0, "digest", b"bob:secret"), xid=-4)
+    assert (client.replies(), client.is_cut) == ([(-4, -5, b""), (-4, 0, b"")], False)
+
+
+def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(served):
+    client = served.client()
+    client.connect()
+    for size, is_paused in ((KEPT_PAUSE_BYTES - 4, False), (8, True)):
+        client.send_frame(pack(">ii", 1, OpCode.PING).ljust(size, b"\0"))
+        assert client.connection.paused == is_paused
+    served.commit()
+    served.clients.go_on()
+    assert not client.connection.paused

@@ -6,6 +6,7 @@ from struct import unpack_from
 import attrs
 import pytest
 
+from coord.replica import sessions
 from coord.replica.expiry import NOTES_MAX, SessionExpiry, WriteAges
 from coord.replica.messages import Report
 from coord.replica.sessions import EXPIRED_AT_ONCE
@@ -302,3 +303,46 @@ def test_the_clock_of_a_restarted_home_is_not_compared_with_its_old_one(clock_ms
         expiry.reported(HOME, clock_ms + now_ms, [], now_ms)
         overdue_ms += [now_ms for _ in expiry.overdue(now_ms)]
     assert overdue_ms[0] == 2 * TIMEOUT_MS
+
+
+def test_an_early_report_that_is_taken_up_late_moves_no_session_from_its_home():
+    expiry = expiry_with_home()
+    expiry.caught_up(3, 70_000, [7], 3000, 0)
+    assert first_overdue_ms(expiry, 9000) == first_overdue_ms(expiry_with_home(), 9000)
+
+
+def test_after_a_long_pause_of_the_leader_a_session_has_its_timeout_and_no_more():
+    expiry = new_leader()
+    expiry.was_away(60_000, 60_000)
+    end_ms = 60_000 + TIMEOUT_MS + 2 * LEASE_MS
+    assert [list(expiry.overdue(now_ms)) for now_ms in (end_ms - 1, end_ms)] == [[], [7]]
+
+
+def test_a_leader_expires_sessions_only_while_it_has_a_lease(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    ensemble.client(leader.id)
+    late_ms = leader.now_ms + 60_000
+    for pending in (0, 1):
+        leader.sessions.tick(leader.machine, late_ms)
+        assert len(leader.origin.pending) == pending
+        leader.lease.echo(late_ms)
+
+
+def test_more_empty_containers_than_one_batch_go_in_the_same_minute(monkeypatch):
+    monkeypatch.setattr(sessions, "REAPED_AT_ONCE", 1)
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(1)
+    for path in ("/c", "/d"):
+        client.send(OpCode.CREATE_CONTAINER, CreateRequest(path, b"", OPEN, 4))
+        client.create(f"{path}/a")
+        client.send(OpCode.DELETE, DeleteRequest(f"{path}/a", -1))
+    ensemble.run(65_000)
+    assert (ask(ensemble, "/c"), ask(ensemble, "/d")) == (NO_NODE, NO_NODE)
+
+
+def test_an_early_report_gives_a_home_to_the_session_that_it_was_early_for():
+    expiry = SessionExpiry(LEASE_MS)
+    expiry.reported(HOME, 50_000, [7], 1, 20)
+    expiry.attached(7, TIMEOUT_MS, 1, 20)
+    expiry.caught_up(HOME, 50_000, [7], 1, 20)
+    assert first_overdue_ms(expiry, 9000) == first_overdue_ms(expiry_with_home(), 9000)

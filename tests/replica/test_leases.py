@@ -121,11 +121,11 @@ def test_an_early_report_is_echoed_once_unless_its_link_was_replaced(ensemble, i
     assert echoed == ([] if is_link_renewed else [(peer, 11)])
 
 
-def test_only_recent_digests_are_kept_and_none_of_a_replaced_state(follower):
+def test_only_recent_digests_are_kept_and_nothing_of_a_replaced_state(follower):
     sessions = follower.sessions
     for index in range(1, 2 * DIGESTS_KEPT):
         sessions.applied(index, follower.machine, 0)
     assert len(sessions._digests) == DIGESTS_KEPT
     sessions.installed(3 * DIGESTS_KEPT)
-    assert sessions._digests == {}
+    assert (sessions._digests, sessions._reaper._ages) == ({}, None)
     assert sessions.take_report(follower.machine, 0, 0).index == 3 * DIGESTS_KEPT

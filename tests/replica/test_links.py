@@ -12,6 +12,7 @@ from coord.consensus.log import DiskProgress
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.replica.links import (
     REFUSAL_MS,
+    DurableSends,
     ForeignEnsembleError,
     Link,
     Links,
@@ -349,3 +350,32 @@ def test_the_close_of_a_replaced_link_leaves_its_successor():
 def test_bytes_that_are_no_message_are_refused_as_such(frame):
     with pytest.raises(PeerMessageError):
         decode(frame)
+
+
+def test_a_replica_stays_whose_old_hello_is_refused_after_a_newer_one_was_accepted():
+    met = Meeting(3)
+    met.links.ready[1] = met.dial(1, hello(1, 3))
+    assert met.dial(1, LinkRefusal("older copy", RefusalGround.OUTDATED)) is None
+    assert met.links.refusals == {}
+
+
+def test_a_message_leaves_exactly_when_its_persist_is_flushed():
+    met, transport = Meeting(), FakeTransport()
+    met.links.ready[2] = Link(transport, 2)
+    sends, acks = DurableSends(met.links), [Ack(0x701, 1001, index, index) for index in range(3)]
+    sends.stored(4)
+    waiting = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
+    sends.send(SimpleNamespace(send=[], send_when_stored=waiting))
+    for number in (5, 6, 7):
+        assert transport.sent == acks[: number - 4]
+        sends.stored(number)
+
+
+def test_a_link_must_begin_with_a_hello():
+    assert "did not begin with a Hello" in Meeting().refusal(Ack(0x701, 1002, 1, 1)).reason
+
+
+def test_an_empty_replica_says_that_it_waits_for_the_ensemble_of_a_peer():
+    met = Meeting(ensemble=0, is_untried=True)
+    assert met.accept(hello(2, 1)).belongs
+    assert "waits for a leader of that one" in met.lines[0]

@@ -217,3 +217,25 @@ def test_a_client_that_comes_back_does_not_wait_for_later_writes_of_others(local
     busy.create("/later")
     local.pass_time(10, is_led=True)
     assert again.welcome().session_id == session_id
+
+
+def test_of_a_client_that_has_left_only_the_close_is_sent_again_as_it_was(local):
+    client = local.client()
+    greeted(client)
+    client.create("/own", flags=1)
+    local.commit()
+    client.create("/late")
+    client.send(OpCode.CLOSE_SESSION)
+    left(client)
+    local.clients.admission.withdraw()
+    local.commit()
+    assert (local.machine.store.get(b"/late"), local.machine.session_count) == (None, 0)
+
+
+def test_a_new_one_never_gets_the_id_of_a_session_that_lives(local):
+    owner, silent = local.client(), local.client()
+    taken = {greeted(owner), greeted(silent)}
+    owner.create("/own", flags=1)
+    local.commit()
+    local.clients.admission.local._numbered = 0  # as after 2**32 sessions
+    assert greeted(local.client()) not in taken

@@ -1,6 +1,8 @@
 """Long steps in an ensemble: the leader finishes them, and everybody is served meanwhile."""
 
+from functools import partial
 from struct import pack
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,7 +10,8 @@ from coord import jute
 from coord.operations.slices import Budget
 from coord.replica.back_pressure import TOUCHED_BYTES_MAX
 from coord.replica.driver import ClientLimits
-from coord.replica.long_steps import LAGGING_EVERY_MS
+from coord.replica.long_steps import LAGGING_EVERY_MS, LongSteps
+from coord.replica.origin import Origin
 from coord.state.record import data_of
 from coord.wire import requests as r
 from coord.wire.numbers import CreateFlag, OpCode
@@ -153,3 +156,32 @@ def test_a_pipeline_of_short_writes_to_large_znodes_makes_several_entries():
         served.commit()
         answered += client.take()
     assert answered == sent
+
+
+def test_sweeps_are_proposed_only_when_the_last_ones_are_applied():
+    origin = Origin(1, 1)
+    steps = LongSteps(origin)
+    machine = SimpleNamespace(ending={7: b""}, store=SimpleNamespace(lags=lambda: False))
+    for number in (1, 2):
+        for _ in range(2):
+            steps.sweep(machine, 0)
+        assert len(origin.pending) == 1
+        origin.resolve(1, number)
+
+
+def test_a_count_that_was_stopped_lets_its_state_go_and_begins_anew():
+    counted = []
+
+    def counting(state: str):
+        try:
+            while True:
+                counted.append(state)
+                yield None
+        finally:
+            counted.append("closed")
+
+    steps = LongSteps(Origin(1, 1))
+    for state in ("old", "new"):
+        assert steps.count(SimpleNamespace(counting=partial(counting, state)))
+        steps.stop()
+    assert counted == ["old", "closed", "new", "closed"]

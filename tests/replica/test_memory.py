@@ -6,7 +6,14 @@ import pytest
 
 from coord import jute
 from coord.operations.slices import Slices
-from coord.replica.memory import ARRIVAL_MS, BACKLOG_BYTES, ROOM_BYTES, STEP_BYTES, STEP_MS
+from coord.replica.memory import (
+    ARRIVAL_MS,
+    BACKLOG_BYTES,
+    ROOM_BYTES,
+    SHORT_BYTES_MAX,
+    STEP_BYTES,
+    STEP_MS,
+)
 from coord.state.watches import BUDGET_BYTES
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
@@ -193,3 +200,19 @@ def test_a_long_request_has_not_stalled_while_its_client_waits_for_this_replica(
     served.clients.back_pressure.check(waits.connection)
     pass_time(served, STEP_MS + 1)
     assert (waits.is_cut, others[0].is_cut) == (False, True)
+
+
+@limited(memory_bytes_max=MIB)
+def test_no_client_is_closed_for_the_memory_of_one_that_is_cut_already(served, client, other):
+    watch(other, 900)
+    other.connection.abort()
+    watch(client, 400)
+    assert (client.is_cut, served.warnings) == (False, [])
+
+
+def test_a_client_with_room_is_read_to_the_end_of_its_request_and_others_in_small_parts(served):
+    read_size = served.clients.long_requests.read_size
+    short = served.attached().connection
+    assert read_size(short, MIB) == MIB
+    with_room = begun(served, FITTING + 1)[0].connection
+    assert (read_size(with_room, 1000), read_size(short, MIB)) == (len(LONG) - 100, SHORT_BYTES_MAX)

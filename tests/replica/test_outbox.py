@@ -95,3 +95,18 @@ def test_a_connection_is_paused_until_its_last_stop_is_lifted(connection):
     for is_paused in (True, False):
         connection.lift_stop()
         assert connection.over_budget == is_paused
+
+
+def test_a_long_reply_waits_for_the_one_before_it(connection):
+    def slow_reply():
+        yield
+        yield
+        return [b"first"]
+
+    sliced = SlicedReplies()
+    for reply in (slow_reply(), long_reply()):
+        sliced.begin(connection, reply)
+    for _ in range(3):
+        assert connection.take_output() == []
+        sliced.make_slice()
+    assert (connection.take_output(), connection.sent_count) == ([b"first", bytes(1000)], 2)

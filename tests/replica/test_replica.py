@@ -7,10 +7,19 @@ import pytest
 
 from coord.operations.batch import encode_bundle
 from coord.replica import transfers
-from coord.replica.messages import BarrierRequest, Forward, PeerMessageError, encode
+from coord.replica.messages import (
+    BarrierRequest,
+    Echo,
+    Forward,
+    LinkRefusal,
+    PeerMessageError,
+    RefusalGround,
+    encode,
+)
 from coord.replica.origin import OvertakenError
 from coord.wire.opcodes import OpCode
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.test_links import hello
 from tests.simulation import stock
 from tests.storage.samples import snapshot_named
 
@@ -343,3 +352,40 @@ def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     for path in ("/own", "/29"):
         reader.exists(path)
     assert [error for _xid, error, _body in reader.replies()] == [0, 0]
+
+
+def test_a_write_that_waits_on_a_busy_link_is_not_lost(ensemble):
+    follower = ensemble[ensemble.followers[0]].replica
+    follower.origin.add(b"a write", None)
+    for is_busy in (True, False):
+        follower.writes.send_again(0)
+        follower.links.is_busy = lambda _peer, is_busy=is_busy: is_busy
+        lost = [follower.writes.are_lost(now_ms, 2000) for now_ms in (0, 2000, 2001)]
+        assert lost == [False, False, not is_busy]
+
+
+def test_only_a_gap_of_an_election_timeout_counts_as_a_pause(ensemble):
+    follower = ensemble[ensemble.followers[0]].replica
+    for gap_ms, paused_ms in ((999, 0), (1000, 1000)):
+        follower.round(follower.now_ms + gap_ms)
+        assert follower.paused_ms == paused_ms
+
+
+def test_what_still_arrives_on_a_replaced_link_is_ignored(ensemble):
+    follower = ensemble[ensemble.followers[0]].replica
+    old = follower.links.ready[ensemble.leader]
+    ensemble.network.dial_too(follower.id, ensemble.leader)
+    ensemble.run(500)
+    assert follower.links.ready[ensemble.leader] is not old
+    echoed_ms = follower.lease.echoed_ms
+    follower.received(old, encode(Echo(echoed_ms + 1, 0, is_short=False)))
+    assert follower.lease.echoed_ms == echoed_ms
+
+
+def test_an_open_link_takes_a_refusal_but_no_second_hello(ensemble):
+    follower = ensemble[ensemble.followers[0]].replica
+    link = follower.links.ready[ensemble.leader]
+    with pytest.raises(PeerMessageError, match="a Hello is not expected"):
+        follower.received(link, encode(hello(ensemble.leader, follower.id)))
+    follower.received(link, encode(LinkRefusal("no", RefusalGround.OTHER)))
+    assert follower.links.refusals == {ensemble.leader: "no"}

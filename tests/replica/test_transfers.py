@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+import attrs
 import pytest
 
 from coord.consensus.log import LogPosition
@@ -299,3 +300,43 @@ def test_a_transfer_that_is_over_gives_its_view_of_the_tree_back(transfers, stoc
     assert not closed
     transfers.received(PEER, SnapshotAnswer(1, answer))
     assert closed
+
+
+def test_a_receiver_waits_for_its_own_disk_and_stores_a_repeated_chunk_once(leader):
+    receiver, storing = Receiver(leader), []
+    receiver.feed = lambda _chunk, done: storing.append(done)
+    chunk = SnapshotChunk(1, 0, False, b"")
+    receiver.hear(1, OFFER, chunk, chunk)
+    for now_ms in (1, 2 * module.STANDSTILL_MS_MAX):
+        receiver.transfers.tick(now_ms)
+    (done,) = storing
+    done(True)
+    assert (receiver.said, receiver.transfers.is_receiving) == ([(1, 0)], True)
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_a_tree_is_not_used_if_its_flush_fails_or_it_was_abandoned_meanwhile(leader, is_abandoned):
+    receiver, flushing = Receiver(leader), []
+    receiver.finish = flushing.append
+    receiver.hear(1, OFFER, SnapshotChunk(1, 0, True, b""))
+    if is_abandoned:
+        receiver.transfers.give_up_receiving()
+    flushing[0](is_abandoned)
+    assert (receiver.said, receiver.abandoned, receiver.trees) == ([(1, GIVE_UP)], 1, [])
+
+
+def test_a_transfer_is_not_resumed_in_its_middle_by_a_receiver_that_has_nothing_of_it(leader):
+    receiver = Receiver(leader)
+    receiver.hear(1, attrs.evolve(OFFER, first=3))
+    assert not receiver.transfers.is_receiving
+    receiver.hear(1, SnapshotChunk(1, 3, False, b""))
+    assert receiver.said == [(1, GIVE_UP)]
+
+
+def test_a_tree_that_is_unreadable_from_its_first_chunk_is_not_offered(transfers, stock, leader):
+    ended, view = [], breaking_tree(100)
+    view.next_chunk()
+    view.close, leader.transfer_ended = lambda: ended.append("closed"), ended.append
+    stock.export = lambda _least_index: view
+    transfers.send(PEER, 1)
+    assert (ended, transfers.lowest_index) == (["closed", PEER], None)
