@@ -30,7 +30,7 @@ FIRST_SEED = {
     replicas.a_batch_is_applied_twice: 1,
     replicas.a_write_under_an_old_attachment_is_applied: 14,
     replicas.an_expiry_ends_whatever_attachment_there_is: 570,
-    replicas.who_comes_back_gets_no_new_time: 5010,
+    replicas.who_comes_back_gets_no_new_time: 5017,
     replicas.a_leader_takes_its_own_pause_for_silence: 9008,
     replicas.a_deposed_leader_gives_leases: 5,
     replicas.a_watch_event_after_the_reply: 9,
