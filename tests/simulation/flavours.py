@@ -109,7 +109,7 @@ class TimelineLoop(asyncio.AbstractEventLoop):
 class SameThread(TrioThread):
     """The thread of the clients, which here is also the thread of the loop. Nobody blocks on it."""
 
-    def demand_another(self) -> None:
+    def check_caller(self) -> None:
         pass
 
 

@@ -22,7 +22,7 @@ NAMES = (
 """Every kind of message, by its tag."""
 STRANGER = b"is no member"
 """Why one is refused that joins, or was removed, where that is not known yet, or is."""
-OVERTAKEN = b"has said more than its Hello"
+OVERTAKEN = b"more progress than its Hello"
 """Why one is refused, for once, that has gone on over another link before its Hello came."""
 RIVAL = b"two run with one id"
 """Why one is refused that has a new disk, while it is not seen yet that the old one is gone."""
