@@ -372,6 +372,9 @@ class Scrub:
             self._data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
         try:
             newest = meta_pages(self._data)[1]
+            # LMDB maps all pages when it opens the file. A page beyond the end is in the free list.
+            if newest.last_page > len(self._data) // PAGE.size:
+                raise Broken(f"it cannot have {newest.last_page} pages")
             self._asked = PageChecker(self._data, newest)
             """Checks pages on demand. `_steps` checks all pages again, in order."""
             self._trees = self._asked.trees(databases)
@@ -380,7 +383,7 @@ class Scrub:
             raise self._damaged(fault) from None
         self._steps: Iterator[None] = PageChecker(self._data, newest).steps(databases)
         self._branches: dict[int, tuple[list[bytes], list[int]]] = {}
-        self._leaves = bytearray(newest.last_page + 1)
+        self._leaves = bytearray(len(self._data) // newest.free.page_bytes)
         self.is_done = False
 
     def run(self, seconds: float) -> None:

@@ -1,5 +1,6 @@
 """A large tree is served while it is looked at: nothing is answered from a page not looked at."""
 
+import mmap
 import random
 from contextlib import closing
 
@@ -8,7 +9,7 @@ import pytest
 from coord.consensus.log import LogPosition
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
-from coord.storage.pages import Scrub, ScrubCursor
+from coord.storage.pages import NUMBER_AT, Scrub, ScrubCursor
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import DATABASES
@@ -142,3 +143,14 @@ def test_a_range_checks_the_next_leaf_at_its_first_key_or_at_the_end(path, lmdb_
         cursor = ScrubCursor(scrub, b"rows", b"")
         with pytest.raises(DamagedTree):
             cursor.reach(first_of_next) if lmdb_shows_it else cursor.end()
+
+
+@pytest.mark.parametrize("checked_bytes_max", [0, 1 << 30])
+@pytest.mark.parametrize("bit", [50, 63])
+def test_a_flipped_bit_in_the_page_count_is_damage(path, bit, checked_bytes_max):
+    data = bytearray((path / "data.mdb").read_bytes())
+    for meta_page in (0, mmap.PAGESIZE):
+        data[meta_page + NUMBER_AT - 8 + bit // 8] ^= 1 << bit % 8
+    (path / "data.mdb").write_bytes(data)
+    with pytest.raises(DamagedTree):
+        TreeStore.open(path, checked_bytes_max=checked_bytes_max)
