@@ -325,7 +325,7 @@ class Changes:
             return
         settings = jute.decode_all(Settings, configuration.settings)
         level = min([FORMAT_LEVEL, *self._levels().values()])
-        if level > settings.format_level and node.want_log():
+        if level >= SEVENTH_RULES and level > settings.format_level and node.want_log():
             newer = jute.encode(attrs.evolve(settings, format_level=level))
             with contextlib.suppress(ChangeRefusedError):  # a member is behind: retry later
                 node.change(attrs.evolve(configuration.alone, settings=newer))

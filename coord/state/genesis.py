@@ -177,6 +177,11 @@ def settings_of(tree: DataTree) -> Settings:
             f"the ensemble's data have format level {settings.format_level}, of a newer coord; "
             f"this one knows levels up to {FORMAT_LEVEL}: install the newer release"
         )
+    if 1 < settings.format_level < SEVENTH_RULES:
+        raise NewerReleaseError(
+            f"the ensemble's data have format level {settings.format_level}, of an unreleased "
+            "coord: run the previous release on them first, which raises the level"
+        )
     return settings
 
 
