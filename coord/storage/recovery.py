@@ -237,14 +237,15 @@ def check_entries(
                 f" anew after entry {point.index}"
             )
     damaged = log.find_damage(point)
-    if damaged is None and log.hard.commit_index > log.last_index:
+    end = log.hard.votes.behind.index or log.hard.reach.index  # the log is whole without its votes
+    if damaged is None and max(end, log.hard.commit_index) > log.last_index:
         damaged = log.last_index + 1  # a restart has interrupted the repair
     if damaged is not None:
         if not may_fetch:
             raise DamagedEntry(damaged)
         warnings.append(
-            f"entry {damaged} of the log is damaged; until others have sent it, or a leader"
-            " what takes its place, this replica is no witness in elections"
+            f"entry {damaged} of the log is damaged; this replica is no witness in elections"
+            " until other replicas have sent that entry, or a leader has replaced it"
         )
     if log.damaged_frames and not warnings:
         warnings.append("a write in log/ahead is damaged; it held no entry, so nothing is lost")

@@ -50,7 +50,7 @@ def test_entries_that_come_again_take_the_place_of_all_behind_them(path, start):
     storage = start(may_lack_tree=True)
     assert (storage.log.last_index, storage.log.read(1, 9, 1 << 20)) == (9, ENTRIES[:9])
     assert storage.log.hard.reach.index == 10, "the last one is still missing"
-    assert not storage.warnings
+    assert storage.damaged_index == 10
 
 
 def test_where_the_log_is_cut_damaged_entries_go_too(path, start):

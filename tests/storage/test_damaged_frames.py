@@ -215,3 +215,14 @@ def test_a_repair_that_lacks_one_committed_entry_goes_on_after_a_restart(storage
     storage.write_ahead()
     storage.log.write([persist(ENTRIES[2])])
     assert start(may_lack_tree=True).damaged_index == 4
+
+
+def test_a_half_repaired_log_is_not_taken_for_whole(storage, start, folder):
+    """The stored commit index lags, so a rescue would drop acknowledged entries without a word."""
+    storage.log.write(appending(3, 3))
+    storage.log.write(appending(4, 4))
+    damage(folder, 0)
+    start(may_lack_tree=True).log.write([persist(ENTRIES[2])])
+    assert start(may_lack_entries=True).damaged_index == 4
+    with pytest.raises(DamagedEntry, match="entry 4 "):
+        start()
