@@ -64,7 +64,7 @@ async def _copy_once(zk: Client, target: BinaryIO, advance: Advance) -> BackupSu
     while True:
         for piece in pieces:
             _take(reading, piece, target, advance)
-        if reading.is_whole:
+        if reading.is_complete:
             return reading.summary
         number += len(pieces)
         pieces = await backup_pieces(zk, number)

@@ -76,7 +76,8 @@ class Backup:
         """Use `begin`."""
         self.summary = summary
         self._export = export
-        self._is_begun = False
+        text = json.dumps(attrs.asdict(summary)).encode()
+        self._first_line = b"%s%d %08x %s\n" % (_MAGIC, FORMAT, crc32(text), text)
 
     @classmethod
     def begin(
@@ -124,9 +125,9 @@ class Backup:
         return self
 
     def __next__(self) -> bytes:
-        if not self._is_begun:
-            self._is_begun = True
-            return _first_line(self.summary)
+        if line := self._first_line:
+            self._first_line = b""
+            return line
         chunk = next(self._export)
         return _LENGTH.pack(len(chunk)) + chunk
 
@@ -140,12 +141,12 @@ class Backup:
         self._export.close()
 
 
-class BackupReader:
+class BackupReader(ChunkReader):
     """Checks and decodes the pieces of a backup, in order."""
 
     def __init__(self) -> None:
+        super().__init__()
         self._summary: BackupSummary | None = None
-        self._incoming = ChunkReader()
         self._sum = 0
 
     @property
@@ -154,40 +155,22 @@ class BackupReader:
         assert self._summary is not None, "nothing has come"
         return self._summary
 
-    @property
-    def checkpoint(self) -> Checkpoint:
-        """The backup's log position; known after the second piece."""
-        return self._incoming.checkpoint
-
-    @property
-    def records(self) -> int:
-        """How many records have come."""
-        return self._incoming.records
-
-    @property
-    def is_whole(self) -> bool:
-        """Whether the last piece has come."""
-        return self._incoming.is_complete
-
-    def take(self, piece: bytes) -> tuple[Records, Records]:
+    def take(self, chunk: bytes) -> tuple[Records, Records]:
         """Return the nodes and rows in the next piece; raises BackupError and SnapshotError."""
         if self._summary is None:
-            self._summary = _summary_in(piece)
+            self._summary = _summary_in(chunk)
             return [], []
-        nodes, rows = self._incoming.take(piece[_LENGTH.size :])
+        nodes, rows = super().take(chunk[_LENGTH.size :])
         self._sum += sum(int.from_bytes(record_in(*node)[:4]) for node in nodes)
         for key, stored in rows:
-            self._sum += int.from_bytes(stored[:4])
-            if key == _STATE_ROW:
-                self._check_counts(stored)
+            term = int.from_bytes(stored[:4])
+            self._sum += term
+            if key == _STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
+                raise BackupError("its counts are damaged")
         found, told = shown_digest(self._sum), self.summary.digest
-        if self.is_whole and found != told:
+        if self.is_complete and found != told:
             raise BackupError(f"its digest is {found}, and should be {told}")
         return nodes, rows
-
-    def _check_counts(self, stored: bytes) -> None:
-        if term_of(Table.META, STATE_KEY, stored[4:-4]) != int.from_bytes(stored[:4]):
-            raise BackupError("its counts are damaged")
 
 
 def pieces_in(file: BinaryIO) -> Iterator[bytes]:
@@ -213,14 +196,12 @@ def read(file: BinaryIO) -> Iterator[tuple[BackupReader, Records, Records]]:
         except StorageError as error:
             raise BackupError(f"it is damaged: {error}") from error
         yield reading, nodes, rows
-        if reading.is_whole:
-            break
-    if reading.is_whole:
-        if file.read(1):
-            raise BackupError("something stands behind its end")
-    else:
-        expected = reading.summary.records
-        raise BackupError(f"it is cut short after {reading.records} of {expected} records")
+        if reading.is_complete:
+            if file.read(1):
+                raise BackupError("something stands behind its end")
+            return
+    expected = reading.summary.records
+    raise BackupError(f"it is cut short after {reading.records} of {expected} records")
 
 
 def shown_digest(digest: int) -> str:
@@ -232,8 +213,11 @@ def _without_key(stored: bytes) -> bytes:
     """Return the settings' row without the key for session passwords (rule 2)."""
     value = verified(_SETTINGS_ROW, stored)
     assert value is not None, "the tree was founded"
-    settings = attrs.evolve(jute.decode_all(Settings, value[4:]), password_key=b"")
-    return with_checksum(_SETTINGS_ROW, value[:4] + jute.encode(settings))
+    return with_checksum(_SETTINGS_ROW, value[:4] + _keyless(value[4:]))
+
+
+def _keyless(settings: bytes) -> bytes:
+    return jute.encode(attrs.evolve(jute.decode_all(Settings, settings), password_key=b""))
 
 
 def without_key(entry: LogEntry) -> LogEntry:
@@ -243,15 +227,8 @@ def without_key(entry: LogEntry) -> LogEntry:
     configuration = Configuration.decode(entry.payload)
     if configuration.ends_change:  # it repeats the configuration before it
         return attrs.evolve(entry, kind=EntryKind.EMPTY, payload=b"")
-    settings = jute.decode_all(Settings, configuration.settings)
-    bare = jute.encode(attrs.evolve(settings, password_key=b""))
-    payload = attrs.evolve(configuration, settings=bare, follows=b"").encode()
-    return attrs.evolve(entry, payload=payload)
-
-
-def _first_line(summary: BackupSummary) -> bytes:
-    text = json.dumps(attrs.asdict(summary)).encode()
-    return b"%s%d %08x %s\n" % (_MAGIC, FORMAT, crc32(text), text)
+    bare = attrs.evolve(configuration.alone, settings=_keyless(configuration.settings))
+    return attrs.evolve(entry, payload=bare.encode())
 
 
 def _summary_in(line: bytes) -> BackupSummary:

@@ -213,6 +213,15 @@ def failure(error: lmdb.Error | OSError, path: Path) -> StorageFailed:
     return StorageFailed(f"a write in {path} failed: {text}")
 
 
+@contextmanager
+def reading(part: str, damage: type[Damaged]) -> Iterator[None]:
+    """Turn LMDB's errors during a read into damage. Hot paths use `try` instead."""
+    try:
+        yield
+    except lmdb.Error as error:
+        raise damage(f"the {part} is damaged: {error}") from error
+
+
 def volume_bytes(path: Path) -> tuple[int, int]:
     """Return a volume's size and the bytes available; unlimited if it reports no size."""
     status = unix.statvfs(path)
@@ -249,6 +258,7 @@ class Environment:
         self._damage = damage
         self.is_closed = False
         self._lmdb = environment
+        self.page_bytes = int(environment.stat()["psize"])
 
     @classmethod
     def open(
@@ -360,14 +370,8 @@ class Environment:
     @property
     def map_space(self) -> tuple[int, int]:
         """The file's size limit, and how many bytes of it are left."""
-        info = self._lmdb.info()
-        most = int(info["map_size"])
-        return most, most - (int(info["last_pgno"]) + 1) * self.page_bytes
-
-    @property
-    def page_bytes(self) -> int:
-        """Size of a page."""
-        return int(self._lmdb.stat()["psize"])
+        most = int(self._lmdb.info()["map_size"])
+        return most, most - self.pages_used * self.page_bytes
 
     def close(self) -> None:
         """Close the file and its read transactions. No write transaction may be open."""

@@ -12,10 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-import attrs
-
 from coord import unix
-from coord.frozen import frozen
 from coord.lazy import lazy_pattern
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
 from coord.storage.errors import DataFolderError, StorageFailed
@@ -41,22 +38,14 @@ _OF_NEW_VOLUME: Final = lazy_pattern(
 _OF_ZOOKEEPER: Final = "version-2"
 
 
-@frozen
-class Identity:
-    """The content of `identity.json`."""
-
-    format: int
-    """Version of the layout, from 1."""
-    replica: int
-    """The replica it belongs to, 1..255."""
-
-
 class DataFolder:
     """An open data folder, locked for this process."""
 
-    def __init__(self, path: Path, identity: Identity, lock: int) -> None:
+    def __init__(self, path: Path, replica_id: int, layout: int, lock: int) -> None:
         self.path = path
-        self._identity = identity
+        self.replica_id = replica_id
+        self.log_path = path / LOG
+        self._format = layout
         self._lock = lock
         self._opened = path.stat()
 
@@ -72,34 +61,18 @@ class DataFolder:
         try:
             with _usable(path):
                 _require_writable(path)
-            identity = _read_identity(path, replica_id)
-            if identity is None:
-                identity = Identity(_FIRST_FORMAT, replica_id)
-                _write_identity(path, identity)
-            else:
-                _check_identity(path, identity, replica_id)
+            layout = _claim(path, replica_id)
         except BaseException:
             os.close(lock)
             raise
-        return cls(path, identity, lock)
-
-    @property
-    def replica_id(self) -> int:
-        """The replica that owns the folder."""
-        return self._identity.replica
+        return cls(path, replica_id, layout, lock)
 
     def bring_up_to_date(self) -> None:
         """Raise the folder's format to the newest, which older releases refuse."""
-        if self._identity.format < FORMAT:
+        if self._format < FORMAT:
             self._refuse_replaced()
-            newest = Identity(FORMAT, self.replica_id)
-            _write_identity(self.path, newest)
-            self._identity = newest
-
-    @property
-    def log_path(self) -> Path:
-        """The log's folder."""
-        return self.path / LOG
+            _write_identity(self.path, FORMAT, self.replica_id)
+            self._format = FORMAT
 
     def tree_path(self, name: str) -> Path:
         """Return the folder of a tree."""
@@ -157,7 +130,7 @@ def replica_of(path: Path) -> int:
     if identity is None:
         _refuse_lost_identity(path, None)
         raise DataFolderError(f"The folder {path} is not a data folder of coord.")
-    return identity.replica
+    return identity[1]
 
 
 def identity_command(path: Path, replica_id: int | None) -> str:
@@ -267,8 +240,8 @@ def _contents(path: Path) -> set[str]:
     return {entry.name for entry in path.iterdir() if not _OF_NEW_VOLUME.fullmatch(entry.name)}
 
 
-def _read_identity(path: Path, expected: int | None) -> Identity | None:
-    """Return the folder's identity; None if the file is missing."""
+def _read_identity(path: Path, expected: int | None) -> tuple[int, int] | None:
+    """Return the folder's format and its replica's id; None if the file is missing."""
     try:
         text = (path / IDENTITY).read_bytes()
     except FileNotFoundError:
@@ -277,33 +250,38 @@ def _read_identity(path: Path, expected: int | None) -> Identity | None:
         raise DataFolderError(f"The file {path / IDENTITY} cannot be read: {error}.") from error
     try:
         fields = json.loads(text)
-        return Identity(format=int(fields["format"]), replica=int(fields["replica"]))
+        return int(fields["format"]), int(fields["replica"])
     except (ValueError, KeyError, TypeError):
         way = _way_to_identity(path, expected)
         raise DataFolderError(f"The file {path / IDENTITY} is damaged. {way}") from None
 
 
-def _write_identity(path: Path, identity: Identity) -> None:
+def _write_identity(path: Path, layout: int, replica_id: int) -> None:
     try:
         with whole_file(path / IDENTITY) as file:
-            file.write(json.dumps(attrs.asdict(identity)).encode())
+            file.write(json.dumps({"format": layout, "replica": replica_id}).encode())
     except OSError as error:
         raise DataFolderError(
             f"The data folder {path} cannot be written: {error.strerror}."
         ) from error
 
 
-def _check_identity(path: Path, identity: Identity, replica_id: int) -> None:
-    if identity.format > FORMAT:
+def _claim(path: Path, replica_id: int) -> int:
+    """Check a folder's identity, or write that of a new folder; return the folder's format."""
+    identity = _read_identity(path, replica_id)
+    if identity is None:
+        _write_identity(path, _FIRST_FORMAT, replica_id)
+    layout, owner = identity or (_FIRST_FORMAT, replica_id)
+    if layout > FORMAT:
         raise DataFolderError(
-            f"The data folder {path} has format {identity.format}, written by a newer coord;"
+            f"The data folder {path} has format {layout}, written by a newer coord;"
             f" this one knows formats up to {FORMAT}."
         )
-    if identity.replica != replica_id:
+    if owner != replica_id:
         raise DataFolderError(
-            f"The data folder {path} belongs to replica {identity.replica},"
-            f" not to replica {replica_id}."
+            f"The data folder {path} belongs to replica {owner}, not to replica {replica_id}."
         )
+    return layout
 
 
 Disks = frozenset[tuple[int, int]]

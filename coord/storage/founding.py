@@ -102,7 +102,9 @@ def restore(
                 progress(reading.records, reading.summary)
             target.finish(reading.checkpoint)
             if later is not None:
-                _bring_forward(storage.folder.tree_path(name), later)
+                with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
+                    finish_checkpoint(tree)
+                    later(tree)
         except BaseException:
             target.abort()
             storage.discard(name)
@@ -126,12 +128,6 @@ def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> st
     )
 
 
-def _bring_forward(path: Path, later: Callable[[TreeStore], None]) -> None:
-    with closing(TreeStore.open(path)) as tree:
-        finish_checkpoint(tree)
-        later(tree)
-
-
 @frozen
 class Survivor:
     """The state that a rescue would continue from."""
@@ -139,10 +135,8 @@ class Survivor:
     configuration: Configuration
     """The configuration of the ensemble that has lost its quorum."""
     replica: int
-    """The replica that owns the folder."""
     epoch: int
-    """The log's current epoch. A log of a later epoch has all committed entries, even if
-    shorter."""
+    """The current epoch. A log of a later one has all committed entries, even if shorter."""
     last_index: int
     """The log's last entry. Anything that the others committed after it is lost."""
     commit_index: int
@@ -150,11 +144,9 @@ class Survivor:
     zxid: int
     """The last operation that survives, including uncommitted entries."""
     time_ms: int
-    """The time of that operation."""
     sessions: int
-    """How many sessions end."""
+    """How many sessions end, with so many `ephemerals`."""
     ephemerals: int
-    """How many ephemeral znodes end with them."""
     damaged_index: int | None
     """The next entry, if the log ends early because that entry is damaged."""
 
@@ -228,14 +220,9 @@ def rescue_last_disk(path: Path) -> Path | None:
     lost = lost_disks(path)
     if not lost:
         return None
-    found = Rescue(path)
-    try:
-        survivor = found.survivor
-        if _is_last(survivor.configuration, survivor.replica, lost):
-            return found.carry_out()
-    finally:
-        found.close()
-    return None
+    with closing(Rescue(path)) as found:
+        is_last = _is_last(found.survivor.configuration, found.survivor.replica, lost)
+        return found.carry_out() if is_last else None
 
 
 def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
@@ -248,8 +235,7 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
 def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
     """Make a tree the state of a new ensemble; return the settings that the tree had before."""
     log, replica = storage.log, storage.folder.replica_id
-    tree = TreeStore.open(storage.folder.tree_path(name))
-    try:
+    with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
         bring_up_to_date(tree, log, log.last_index)
         old = Configuration.decode(tree.configuration)
         settings = before = jute.decode_all(Settings, old.settings)
@@ -275,8 +261,6 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
         refound(tree, configuration, time_ms)
         write_checkpoint(tree, point, encoded)
-    finally:
-        tree.close()
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
     log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])
     return before

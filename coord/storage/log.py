@@ -34,19 +34,11 @@ import attrs
 import lmdb
 
 from coord.consensus.effects import InstalledSnapshot, Persist
-from coord.consensus.log import (
-    NOTHING_STORED,
-    ORIGIN,
-    HardState,
-    LogEntry,
-    LogPosition,
-    follows,
-    position_after,
-)
+from coord.consensus.log import HardState, LogEntry, LogPosition, follows, position_after
 from coord.frozen import record
 from coord.storage import log_format as records
-from coord.storage.checksum import with_checksum
-from coord.storage.environment import Database, Environment, Transaction, sync_folder
+from coord.storage.checksum import verified, with_checksum
+from coord.storage.environment import Database, Environment, Transaction, reading, sync_folder
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, StorageFailed
 from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
@@ -65,12 +57,12 @@ _index: Final = records.INDEX.pack
 class _State:
     """Everything in the log but its entries. The properties of `DurableLog` explain the fields."""
 
-    hard: HardState = NOTHING_STORED
-    base: LogPosition = ORIGIN
-    last_index: int = 0
-    tree: str | None = None
-    distrust: str = ""
-    configuration: bytes = b""
+    hard: HardState
+    base: LogPosition
+    last_index: int
+    tree: str | None
+    distrust: str
+    configuration: bytes
 
 
 @record
@@ -85,51 +77,6 @@ class RecoveredLog:
     """The frames to replay, in order."""
     damaged_frames: int
     """How many flushed frames are missing among them."""
-
-
-def _write_start(environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
-    """Write the transaction of a start: replayed frames, a new secret, the start number."""
-    # In a new folder each call is a transaction. The flush mark is 0 until the last flush.
-    values = environment.database(b"state")
-    entries = environment.database(b"entries")
-    transaction = environment.write()
-    number = transaction.id()
-    with environment.failing():
-        for name, change in ((b"birth", records.disk_id), (b"start", records.next_start)):
-            stored = records.verified_record(name, transaction.get(name, db=values))
-            value = change(None if stored is None else records.number(stored))
-            transaction.put(name, with_checksum(name, records.NUMBER.pack(value)), db=values)
-        stored = records.verified_record(b"hard", transaction.get(b"hard", db=values))
-        hard = found.frames[-1].hard if found.frames else records.unpacked_hard(stored)
-        packed = records.packed_hard(hard, number)
-        transaction.put(b"hard", with_checksum(b"hard", packed), db=values)
-        secret = os.urandom(SECRET_BYTES)
-        transaction.put(b"ahead", with_checksum(b"ahead", secret), db=values)
-        for frame in found.frames:
-            if found.damaged_frames and frame.entries:
-                _append_damaged(transaction, values, entries, frame.entries[0].index - 1)
-            _append(transaction, entries, frame.entries)
-        if found.damaged_frames:
-            _append_damaged(transaction, values, entries, hard.reach.index)
-    environment.commit(transaction)
-    try:
-        environment.sync()
-    except StorageError:
-        undo_commit(environment.path)
-        raise
-    mark.write_durably(number)
-
-
-def _append_damaged(
-    transaction: Transaction, values: Database, entries: Database, last: int
-) -> None:
-    """Extend the log to `last` with empty values, which read as damaged entries."""
-    base = records.unpacked_point(
-        records.verified_record(b"base", transaction.get(b"base", db=values))
-    )
-    first = base.index + int(transaction.stat(entries)["entries"]) + 1
-    for index in range(first, last + 1):
-        transaction.put(_index(index), b"", db=entries)
 
 
 def _append(transaction: Transaction, database: Database, entries: Iterable[LogEntry]) -> None:
@@ -147,12 +94,12 @@ class DurableLog:
     the loop's thread. Those that write a transaction need all commits to have ended.
     """
 
-    def __init__(self, environment: Environment, mark: FlushMark, damaged_frames: int) -> None:
-        """Use `recovery.open_log`."""
+    def __init__(self, environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
+        """Write the transaction of this start. Use `recovery.open_log`."""
         self._environment = environment
         self._mark = mark
-        self.damaged_frames = damaged_frames
-        """How many flushed frames this start could not read."""
+        self.damaged_frames = found.damaged_frames
+        # In a new folder each of these calls is a transaction, while the flush mark is still 0.
         self._values = environment.database(b"state")
         self._entries = environment.database(b"entries")
         self._reader = environment.read()
@@ -166,28 +113,29 @@ class DurableLog:
         self._transaction_number = 0
         self._next_state = self._state
         """The state after that transaction."""
-        self._has_large_record = False
-        """Whether that transaction puts a record on overflow pages, and so must flush the mark."""
+        self._flushes_mark = True
+        """Whether that transaction is the start's, or puts a record on overflow pages."""
         self._is_committed = False
         """The committing thread sets this, and `finish` clears it."""
 
         self.writes_ahead = False
         """Whether small writes go to the write-ahead file."""
-        cycle = Cycle(self._reader.id(), self._value(b"ahead") or b"")
+        cycle = Cycle(self._reader.id(), os.urandom(SECRET_BYTES))
         self._ahead = WriteAhead(environment.path, cycle)
         self._states_ahead: deque[_State] = deque()
         """The state after each frame in flight."""
         self._marked = cycle.number, 0
         """The flush mark as last written."""
 
-        self.disk_id = records.number(self._value(b"birth"))
+        self.disk_id = records.disk_id(self._number(b"birth"))
         """Random and positive. It tells a wiped disk from the old one."""
-        self.start = records.number(self._value(b"start"))
+        self.start = records.next_start(self._number(b"start"))
         """The number of this start; higher than any start of a folder that this one replaces."""
+        self._write_start(found.frames)
 
     @classmethod
     def open(cls, path: Path, found: RecoveredLog) -> "DurableLog":
-        """Open or create the recovered log, and write the transaction of this start."""
+        """Open or create the recovered log."""
         with ExitStack() as closed_on_failure:
             mark = FlushMark(path)
             closed_on_failure.callback(mark.close)
@@ -197,8 +145,7 @@ class DurableLog:
                 path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedLog
             )
             closed_on_failure.callback(environment.close)
-            _write_start(environment, mark, found)
-            log = cls(environment, mark, found.damaged_frames)
+            log = cls(environment, mark, found)
             closed_on_failure.pop_all()
         return log
 
@@ -240,10 +187,8 @@ class DurableLog:
     @property
     def reusable_bytes(self) -> int:
         """Bytes of free pages in the file."""
-        try:
+        with reading("log", DamagedLog):
             return self._environment.reusable_bytes(self._reader, (self._values, self._entries))
-        except lmdb.Error as error:
-            raise DamagedLog(f"the log is damaged: {error}") from error
 
     def write(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
@@ -295,9 +240,9 @@ class DurableLog:
         except StorageError:
             undo_commit(self._environment.path)
             raise
-        if self._has_large_record:
+        if self._flushes_mark:
             self._mark.write_durably(self._transaction_number)
-            self._has_large_record = False
+            self._flushes_mark = False
         self._is_committed = True
 
     def finish(self) -> None:
@@ -409,6 +354,26 @@ class DurableLog:
         self._mark.close()
         self._environment.close()
 
+    def _write_start(self, frames: Sequence[Frame]) -> None:
+        """Store the start number and a new secret, and take over the frames of the last run."""
+        transaction = self._begin()
+        self._put(transaction, b"birth", records.NUMBER.pack(self.disk_id))
+        self._put(transaction, b"start", records.NUMBER.pack(self.start))
+        self._put(transaction, b"ahead", self._ahead.cycle.secret)
+        hard = frames[-1].hard if frames else self.hard
+        entries = {entry.index: entry for frame in frames for entry in frame.entries}
+        last = max([self.last_index, *entries, hard.reach.index if self.damaged_frames else 0])
+        with self._environment.failing():
+            for index in range(min([self.last_index + 1, *entries]), last + 1):
+                if index in entries:
+                    _append(transaction, self._entries, [entries[index]])
+                else:  # it was in a damaged frame; an empty value reads as a damaged entry
+                    transaction.put(_index(index), b"", db=self._entries)
+        self._next_state = attrs.evolve(self._state, hard=hard, last_index=last)
+        sync_folder(self._environment.path)  # before the flush mark vouches for a new file
+        sync_folder(self._environment.path.parent)
+        self._complete(transaction)
+
     def _stage_ahead(self, persists: Sequence[Persist]) -> bool:
         """Stage the write as a frame, if it can be one."""
         if self._transaction is not None or self._hidden_last or not persists:
@@ -472,9 +437,9 @@ class DurableLog:
         state = self._next_state
         if persist.snapshot is not None:
             state = self._replace_all(transaction, persist.snapshot)
-        base, last = state.base, state.last_index
+        last = state.last_index
         if persist.truncate_after is not None:
-            assert base.index <= persist.truncate_after, "cannot cut below the base"
+            assert state.base.index <= persist.truncate_after, "cannot cut below the base"
             for index in range(persist.truncate_after + 1, last + 1):
                 transaction.delete(_index(index), db=self._entries)
             last = min(last, persist.truncate_after)
@@ -493,7 +458,7 @@ class DurableLog:
         """Drop all entries, and name the snapshot's tree."""
         base = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         transaction.drop(self._entries, delete=False)
-        self._put(transaction, b"base", records.POINT.pack(base.index, base.epoch, base.chain))
+        self._put(transaction, b"base", records.packed_point(base))
         self._put(transaction, b"tree", snapshot.name.encode())
         self._put(transaction, b"distrust", b"")
         self._keep_configuration(transaction, snapshot.configuration.encode())
@@ -519,7 +484,7 @@ class DurableLog:
     def _drop(self, transaction: Transaction, base: LogPosition) -> None:
         for index in range(self._next_state.base.index + 1, base.index + 1):
             transaction.delete(_index(index), db=self._entries)
-        self._put(transaction, b"base", records.POINT.pack(base.index, base.epoch, base.chain))
+        self._put(transaction, b"base", records.packed_point(base))
         self._next_state = attrs.evolve(self._next_state, base=base)
 
     def _keep_configuration(self, transaction: Transaction, configuration: bytes) -> None:
@@ -532,7 +497,7 @@ class DurableLog:
         self._put(transaction, b"hard", records.packed_hard(hard, transaction.id()))
 
     def _put(self, transaction: Transaction, name: bytes, value: bytes) -> None:
-        self._has_large_record |= len(value) > LARGE_BYTES
+        self._flushes_mark |= len(value) > LARGE_BYTES
         try:
             transaction.put(name, with_checksum(name, value), db=self._values)
         except lmdb.Error as error:
@@ -549,11 +514,17 @@ class DurableLog:
         return entry
 
     def _value(self, name: bytes) -> bytes | None:
-        try:
+        """Return a record without its checksum; None if it was never written."""
+        with reading("log", DamagedLog):
             stored = self._reader.get(name, db=self._values)
-        except lmdb.Error as error:
-            raise DamagedLog(f"the log is damaged: {error}") from error
-        return records.verified_record(name, stored)
+        value = None if stored is None else verified(name, stored)
+        if value is None and stored is not None:
+            raise DamagedLog(f"the record {name.decode()!r} of the log is damaged")
+        return value
+
+    def _number(self, name: bytes) -> int | None:
+        value = self._value(name)
+        return None if value is None else records.number(value)
 
     def _stored_state(self) -> _State:
         point, tree = records.unpacked_point(self._value(b"base")), self._value(b"tree")
@@ -567,12 +538,9 @@ class DurableLog:
         )
 
     def _stored_last(self, base: int) -> int:
-        try:
-            with self._reader.cursor(db=self._entries) as cursor:
-                last = int(records.INDEX.unpack(cursor.key())[0]) if cursor.last() else base
+        with reading("log", DamagedLog), self._reader.cursor(db=self._entries) as cursor:
+            last = records.number(cursor.key()) if cursor.last() else base
             count = int(self._reader.stat(self._entries)["entries"])
-        except lmdb.Error as error:
-            raise DamagedLog(f"the log is damaged: {error}") from error
         if last - base != count:
             raise DamagedLog(f"the log is damaged: entries {base + 1}..{last} are {count}")
         return last

@@ -132,7 +132,7 @@ class LogFile:
         """Raise Broken if anything but the value of an entry is wrong."""
         if state.number:
             hard = self._records(state).get(b"hard")
-            if hard is not None and records.transaction_of(hard) not in (None, state.number):
+            if hard is not None and records.transaction_of(hard) != state.number:
                 raise Broken(f"transaction {state.number} points to the pages of another one")
             PageChecker(self._data, state).check(_DATABASES)
             if hard is None:

@@ -9,7 +9,6 @@ from librt.strings import BytesWriter, write_i64_be
 
 from coord.consensus.log import NO_VOTES, ORIGIN, HardState, LogEntry, LogPosition, VoteState
 from coord.storage.checksum import verified
-from coord.storage.errors import DamagedLog
 
 EPOCH_S: Final = 1_577_836_800
 """The start of 2020. Seconds since then fit into 32 bits until 2156."""
@@ -26,22 +25,11 @@ _HARD: Final = Struct(">qqqqqqQQ")
 """The hard state's four numbers, its `reach`, and the transaction's number."""
 _VOTES: Final = Struct(">qqQqq")
 """The state of the fast path, if there is any; it precedes the transaction's number."""
-_HARD_BEFORE: Final = Struct(">qqqq")
-"""The older layout, without `reach`."""
 HARD_BYTES_MAX: Final = _HARD.size + _VOTES.size
 
 
-def verified_record(name: bytes, stored: bytes | None) -> bytes | None:
-    """Return a record without its checksum, or None for None; raises DamagedLog."""
-    value = None if stored is None else verified(name, stored)
-    if value is None and stored is not None:
-        raise DamagedLog(f"the record {name.decode()!r} of the log is damaged")
-    return value
-
-
-def number(value: bytes | None) -> int:
+def number(value: bytes) -> int:
     """Decode a record that holds one number."""
-    assert value is not None
     return int(NUMBER.unpack(value)[0])
 
 
@@ -77,8 +65,6 @@ def unpacked_hard(value: bytes | None) -> HardState:
     """Decode the hard state; None gives that of an empty disk."""
     if value is None:
         return HardState()
-    if len(value) == _HARD_BEFORE.size:
-        return HardState(*_HARD_BEFORE.unpack(value))
     votes = NO_VOTES
     if len(value) == _HARD.size + _VOTES.size:
         at = _HARD.size - NUMBER.size
@@ -89,10 +75,14 @@ def unpacked_hard(value: bytes | None) -> HardState:
     return HardState(promised, current, commit, configuration, LogPosition(*reach), votes)
 
 
-def transaction_of(hard: bytes) -> int | None:
-    """Return the number of the transaction that wrote a hard state; None in the older layout."""
-    is_numbered = len(hard) in (_HARD.size, _HARD.size + _VOTES.size)
-    return int(NUMBER.unpack(hard[-NUMBER.size :])[0]) if is_numbered else None
+def transaction_of(hard: bytes) -> int:
+    """Return the number of the transaction that wrote a hard state."""
+    return number(hard[-NUMBER.size :])
+
+
+def packed_point(point: LogPosition) -> bytes:
+    """Encode a log position."""
+    return POINT.pack(point.index, point.epoch, point.chain)
 
 
 def unpacked_point(value: bytes | None) -> LogPosition:

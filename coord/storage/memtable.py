@@ -61,19 +61,6 @@ class SortedKeys:
             self._lasts.insert(at, piece[-1])
         self._lasts[-1] = self._pieces[-1][-1]
 
-    def beginning(self, prefix: bytes) -> list[bytes]:
-        """Return the keys with this prefix."""
-        found: list[bytes] = []
-        for at in range(bisect_left(self._lasts, prefix), len(self._pieces)):
-            piece = self._pieces[at]
-            begin = end = 0 if found else bisect_left(piece, prefix)
-            while end < len(piece) and piece[end].startswith(prefix):
-                end += 1
-            found += piece[begin:end]
-            if end < len(piece):
-                break
-        return found
-
     def onward(self, least: bytes) -> Iterator[bytes]:
         """Yield the keys from `least` on. No key may be added meanwhile."""
         for at in range(bisect_left(self._lasts, least), len(self._pieces)):
@@ -151,10 +138,6 @@ class Memtable:
         """Return the names below a parent (the root is b"") that were put or deleted."""
         self._name()
         return self._names.get(parent, _NO_NAMES)
-
-    def rows_changed(self, table: Table, prefix: bytes) -> list[bytes]:
-        """Return the changed rows of a table that have this prefix, sorted."""
-        return self._rows[table].beginning(prefix)
 
     def rows_onward(
         self, table: Table, prefix: bytes, least: bytes

@@ -10,12 +10,12 @@ properties, and a changed byte outside a value breaks at least one:
 4. Keys ascend within the bounds set by the parent pages. Depths and counts match the records.
 5. Each page is either used once or free. So an old version of a page cannot be in use.
 
-The check takes about 2 µs an item. The log and small trees are checked at once (`check_pages`). A
+The check takes about 2 µs an item. The log and small trees are checked at once. A
 million znodes take seconds, so a larger tree is scrubbed in slices while it is served (`Scrub`).
 Until the scrub is done:
 
 6. A page is checked before it is used, and before a key is reported missing: by `look` for a key,
-   and by `ScrubCursor` for a range.
+   and by `passing` for a range.
 7. No checkpoint begins, because LMDB would trust the free list and copy damaged pages. The tree is
    not sent to peers either.
 """
@@ -27,13 +27,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from struct import Struct
 from time import perf_counter
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from librt.strings import read_i16_le, read_i64_le
 
 from coord.frozen import frozen
 from coord.storage.checksum import verified
-from coord.storage.errors import Damaged
+from coord.storage.errors import DamagedTree
 
 HEAD_BYTES: Final = 16
 HEAD: Final = Struct("<QHHHH")  # number, unused, kind, lower, upper
@@ -64,7 +64,6 @@ class BTree:
     page_bytes: int
     """The page size; only the free list's tree holds it."""
     flags: int
-    """How its keys are ordered."""
     depth: int
     """The number of levels; 0 if the tree is empty."""
     branches: int
@@ -107,7 +106,7 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     at = start + HEAD_BYTES
     magic, version, address, _map_bytes = META.unpack_from(data, at)
     at += META.size
-    free, main = tree_at(data, at), tree_at(data, at + TREE.size)
+    free, main = _tree_at(data, at), _tree_at(data, at + TREE.size)
     last_page, transaction = ENDS.unpack_from(data, at + 2 * TREE.size)
     size = free.page_bytes
     is_plain = (magic, version, number, kind, address) == (MAGIC, VERSION, place, META_PAGE, 0)
@@ -117,7 +116,7 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     return MetaPage(free, main, last_page, transaction)
 
 
-def tree_at(data: mmap.mmap, at: int) -> BTree:
+def _tree_at(data: mmap.mmap, at: int) -> BTree:
     """Decode the record of a B-tree."""
     return BTree(*TREE.unpack_from(data, at))
 
@@ -136,27 +135,6 @@ class Item(NamedTuple):
     size: int
 
 
-def check_pages(file: Path, damage: type[Damaged], databases: Mapping[bytes, bool]) -> None:
-    """Check a file that nobody has open. A missing or empty file passes.
-
-    `databases` maps each allowed database to whether its values' checksums are checked.
-    """
-    try:
-        with file.open("rb") as opened:
-            if not file.stat().st_size:
-                return
-            data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
-    except FileNotFoundError:
-        return
-    with data:
-        try:
-            newest = meta_pages(data)[1]
-            if newest.number:
-                PageChecker(data, newest).check(databases)
-        except Broken as broken:
-            raise damage(f"{file} is damaged: {broken}") from None
-
-
 class PageChecker:
     """Checks the pages of one state; raises Broken."""
 
@@ -164,11 +142,14 @@ class PageChecker:
         self._data = data
         self._state = state
         self._page_bytes = state.free.page_bytes
+        # LMDB maps all pages when it opens a file. A page beyond the end is in the free list.
+        if state.last_page > len(data) // PAGE.size:
+            raise Broken(f"it cannot have {state.last_page} pages")
         self._taken = bytearray(min(state.last_page, len(data) // self._page_bytes + 1) + 1)
         self._branches = self._leaves = self._overflow = 0
 
     def check(self, databases: Mapping[bytes, bool]) -> None:
-        """Check the whole state."""
+        """Check the whole state. `databases` says of each whether its checksums are checked."""
         for _ in self.steps(databases):
             pass
 
@@ -191,7 +172,7 @@ class PageChecker:
                 raise Broken("it holds something else than databases")
             if item.key not in databases:
                 raise Broken(f"there is no database {item.key!r}")
-            found[item.key] = tree_at(self._data, item.start)
+            found[item.key] = _tree_at(self._data, item.start)
         return found
 
     def check_value(self, item: Item, *, has_checksum: bool = True) -> None:
@@ -362,19 +343,15 @@ cache, nearly every lookup would read a page again."""
 
 
 class Scrub:
-    """Checks one file in slices, and single pages on demand. All its values have checksums."""
+    """Checks a tree's file in slices, and single pages on demand. All its values have checksums."""
 
-    def __init__(self, file: Path, damage: type[Damaged], databases: Mapping[bytes, bool]) -> None:
+    def __init__(self, file: Path, databases: Mapping[bytes, bool]) -> None:
         """The file must not change until the scrub is done."""
         self._file = file
-        self._damage = damage
         with file.open("rb") as opened:
             self._data = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
         try:
             newest = meta_pages(self._data)[1]
-            # LMDB maps all pages when it opens the file. A page beyond the end is in the free list.
-            if newest.last_page > len(self._data) // PAGE.size:
-                raise Broken(f"it cannot have {newest.last_page} pages")
             self._asked = PageChecker(self._data, newest)
             """Checks pages on demand. `_steps` checks all pages again, in order."""
             self._trees = self._asked.trees(databases)
@@ -387,7 +364,7 @@ class Scrub:
         self.is_done = False
 
     def run(self, seconds: float) -> None:
-        """Check more pages, for about so many seconds; raises the class `damage`."""
+        """Check more pages, for about so many seconds; raises DamagedTree."""
         deadline = perf_counter() + seconds
         try:
             while not self.is_done:
@@ -398,9 +375,24 @@ class Scrub:
         except (Broken, struct.error) as fault:
             raise self._damaged(fault) from None
 
-    def look_at_all(self, database: bytes) -> None:
-        """Check all pages of a database at once."""
-        ScrubCursor(self, database, b"").end()
+    def look_at_all(self, database: bytes, key: bytes | None = b"") -> None:
+        """Check all leaves of a database at once, from that of a key on."""
+        while key is not None:
+            key = self.look(database, key)
+
+    def passing(
+        self, database: bytes, following: bytes | None, found: Iterator[Any]
+    ) -> Iterator[Any]:
+        """Yield a cursor's keys or items, each after its leaf and all before it are checked.
+
+        `following` is what `look` returned for the cursor's start.
+        """
+        for item in found:
+            key = item if isinstance(item, bytes) else item[0]
+            while following is not None and key >= following:
+                following = self.look(database, following)
+            yield item
+        self.look_at_all(database, following)  # LMDB finds no more keys, and may be wrong
 
     def look(self, database: bytes, key: bytes) -> bytes | None:
         """Check the leaf that holds a key, or would; return the next leaf's lowest key, or None."""
@@ -444,25 +436,5 @@ class Scrub:
             known = self._branches[number] = self._asked.branch(number, low, high)
         return known
 
-    def _damaged(self, fault: Exception) -> Damaged:
-        return self._damage(f"{self._file} is damaged: {fault}")
-
-
-class ScrubCursor:
-    """Checks the leaves of a key range as an LMDB cursor moves through it."""
-
-    def __init__(self, scrub: Scrub, database: bytes, start: bytes) -> None:
-        """Check the range's first leaf before LMDB reads it."""
-        self._scrub = scrub
-        self._database = database
-        self._following = scrub.look(database, start)
-
-    def reach(self, key: bytes) -> None:
-        """Check all leaves up to that of a key which LMDB has returned."""
-        while self._following is not None and key >= self._following:
-            self._following = self._scrub.look(self._database, self._following)
-
-    def end(self) -> None:
-        """Check all remaining leaves: LMDB returns no more keys, and may be wrong."""
-        while self._following is not None:
-            self._following = self._scrub.look(self._database, self._following)
+    def _damaged(self, fault: Exception) -> DamagedTree:
+        return DamagedTree(f"{self._file} is damaged: {fault}")

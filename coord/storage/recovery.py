@@ -1,9 +1,8 @@
 """The start: every decision about what a stop, a power cut or a failing disk has left.
 
-The functions stand in the order of the steps in docs/storage.md, which gives the reasons. One rule
-governs them all: a write that is proved flushed may have been acknowledged. If it is unreadable, it
-is damaged, and is never treated as a write that did not happen. Only a write without such a proof
-can be torn.
+The functions stand in the order of the steps in docs/storage.md, which gives the reasons. An
+unreadable write is *damaged* if the flush mark or a later frame proves that it was flushed. It may
+have been acknowledged, so it is never dropped. Without such a proof it is *torn*, and is dropped.
 """
 
 import shlex
@@ -38,7 +37,7 @@ def way_out(path: Path) -> str:
 
 
 def refuse_lost_log(folder: DataFolder) -> None:
-    """Step 2. A new log would name none of the existing trees, and step 5 would remove them."""
+    """Step 2. Refuse a tree without a log: step 5 would remove it, as a new log names no tree."""
     if folder.trees() and _is_empty(file := folder.log_path / DATA):
         raise LostLog(
             f"The data folder {folder.path} holds a tree, but its log ({file}) is gone: bring that"
@@ -87,7 +86,7 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
     if newest.number == 0:
         return 0
 
-    # The other meta page may be the newest after all, with a number that is damaged or unwritten.
+    # The page that looks older may point to the next transaction, under a damaged or stale number.
     following = attrs.evolve(older, number=newest.number + 1)
     if _is_valid(file, following, newest, flushed):
         file.renumber(following.number)
@@ -124,14 +123,14 @@ def _is_valid(file: LogFile, state: MetaPage, before: MetaPage, flushed: int) ->
 
 
 def _is_torn(file: LogFile, state: MetaPage, before: MetaPage) -> bool:
-    """Tell whether old, well-formed pages stand where some of the transaction's should be."""
+    """Tell whether a power cut has left stale pages, which look valid, in a transaction."""
     intact, end = file.extent(state)
     try:
         large_before = file.large_records(before)
     except (Broken, struct.error):
-        return intact != end  # the next transaction had begun, so this one was flushed
+        return intact != end  # a later write has reused `before`, so `state` was flushed
     if file.large_records(state) - large_before:
-        return True  # no chain covers such a record, so its writer waits for the flush mark
+        return True  # unverifiable; and unacknowledged, as that waits for the flush mark
     if intact == end:
         return False
     # Entries that the previous transaction lacked too are old damage, which peers will repair.
@@ -164,7 +163,7 @@ def open_tree(
 ) -> TreeStore:
     """Step 5. Open or create the tree that the log names; raises DamagedTree or DamagedLog.
 
-    With `may_fetch`, an empty tree stands in for a damaged one, and the log records why.
+    `may_fetch` says that peers can send a tree. An empty one then stands in for a damaged one.
     """
     try:
         tree = _named_tree(folder, log, cache_bytes)

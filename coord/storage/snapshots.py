@@ -25,7 +25,7 @@ from zlib import crc32
 import lmdb
 
 from coord.storage.checksum import verified
-from coord.storage.environment import FOLDER_MODE, LOG, Database, Environment, free_bytes
+from coord.storage.environment import FOLDER_MODE, LOG, Database, Environment, free_bytes, reading
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
 from coord.storage.tree import MAP_BYTES, TreeStore
 from coord.storage.tree_file import Checkpoint, SharedTransaction, TreeFile, record_in
@@ -43,9 +43,6 @@ ROOM_SHARE: Final = 10
 """A transfer leaves a tenth of the space that was free at its start."""
 ROOM_BYTES: Final = 1 << 30
 """It also leaves this much, or half of that space: twice the reserve that writes need."""
-
-
-_NOTHING: Final[Mapping[bytes, bytes]] = {}
 
 
 class _Kind(IntEnum):
@@ -71,7 +68,7 @@ class SnapshotReader:
         file: TreeFile,
         checkpoint: Checkpoint,
         clock: Callable[[], float],
-        replaced: Mapping[bytes, bytes] = _NOTHING,
+        replaced: Mapping[bytes, bytes],
         look: Callable[[bytes], None] | None = None,
     ) -> None:
         """Take over one reference to the view; see also `begin`.
@@ -104,7 +101,7 @@ class SnapshotReader:
         if shared is None:
             return None
         view, checkpoint = shared
-        return cls(view, tree.file, checkpoint, clock)
+        return cls(view, tree.file, checkpoint, clock, {})
 
     def __iter__(self) -> Self:
         return self
@@ -122,8 +119,6 @@ class SnapshotReader:
             raise TransferExpired("meanwhile most of the room on the disk was taken")
         try:
             return next(self._chunks)
-        except lmdb.Error as error:
-            raise DamagedTree(f"the tree is damaged: {error}") from error
         except StopIteration:
             self.close()
             raise
@@ -145,7 +140,7 @@ class SnapshotReader:
     def _records(self, kind: _Kind, database: Database) -> Iterator[bytes]:
         parts: list[bytes] = []
         size = 0
-        with self._view.transaction.cursor(db=database) as cursor:
+        with reading("tree", DamagedTree), self._view.transaction.cursor(db=database) as cursor:
             for key, stored in cursor.iternext():
                 if verified(key, stored) is None:
                     raise DamagedTree(f"the record with the key {key.hex()} is damaged")
@@ -235,33 +230,23 @@ class ChunkReader:
         return _Kind(kind), chunk[_FRAME.size :]
 
 
-class SnapshotWriter:
+class SnapshotWriter(ChunkReader):
     """Stores a snapshot as a new tree. `feed` and `finish` block on the disk, in any thread."""
 
     def __init__(self, path: Path) -> None:
         """Create the folder, which must not exist."""
+        super().__init__()
         path.mkdir(FOLDER_MODE)
         # Nothing needs to be durable before `finish`: the log does not name this tree yet.
         self._environment = Environment.open(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree
         )
         self._file = TreeFile(self._environment)
-        self._incoming = ChunkReader()
         self._unsynced_bytes = 0
-
-    @property
-    def checkpoint(self) -> Checkpoint:
-        """The snapshot's position; known after the first chunk."""
-        return self._incoming.checkpoint
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether the last chunk has come."""
-        return self._incoming.is_complete
 
     def feed(self, chunk: bytes) -> None:
         """Store the next chunk; raises SnapshotError."""
-        self.put(*self._incoming.take(chunk))
+        self.put(*self.take(chunk))
         self._unsynced_bytes += len(chunk)
         if self._unsynced_bytes > UNSYNCED_BYTES_MAX:
             self._environment.flush()

@@ -16,6 +16,7 @@ Rules
 """
 
 from collections.abc import Generator, Iterator
+from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -33,10 +34,10 @@ from coord.storage.checkpoint import (
     read_journal,
 )
 from coord.storage.checksum import verified
-from coord.storage.environment import DATA, FOLDER_MODE, Environment
+from coord.storage.environment import DATA, FOLDER_MODE, Environment, reading
 from coord.storage.errors import DamagedTree
 from coord.storage.memtable import MISSING, TABLE_PREFIXES, Memtable, RecordCache
-from coord.storage.pages import Scrub, check_pages
+from coord.storage.pages import Scrub
 from coord.storage.tree_file import (
     DATABASES,
     TAG_AT,
@@ -80,9 +81,9 @@ class TreeStore(Store):
     ) -> None:
         """Use `open` or `create`."""
         self._scrub = scrub
-        self._file = TreeFile(environment)
-        self._view = SharedTransaction(self._file)
-        self._bounds = NameBounds(self._view.transaction, self._file.nodes)
+        self.file = TreeFile(environment)
+        self._view = SharedTransaction(self.file)
+        self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._cache = RecordCache(cache_bytes)
         self._active = Memtable()
         self._frozen: Memtable | None = None
@@ -121,14 +122,13 @@ class TreeStore(Store):
     ) -> "TreeStore":
         """Open a tree at its last checkpoint. A large one is checked later, by `scrub`."""
         file = path / DATA
-        scrub: Scrub | None = None
+        size = file.stat().st_size if file.exists() else 0
+        scrub = Scrub(file, DATABASES) if size else None
         environment: Environment | None = None
-        if file.exists():
-            if file.stat().st_size <= checked_bytes_max:
-                check_pages(file, DamagedTree, DATABASES)
-            else:
-                scrub = Scrub(file, DamagedTree, DATABASES)
         try:
+            if scrub is not None and size <= checked_bytes_max:
+                scrub.run(inf)
+                scrub = None
             environment = Environment.open(
                 path, map_bytes=map_bytes, locked=True, durable=True, damage=DamagedTree
             )
@@ -212,8 +212,7 @@ class TreeStore(Store):
 
     def children(self, path: bytes) -> list[bytes]:
         """Return the names of a node's children."""
-        changed = self._names_changed(path)
-        return list(self._names(self._view, path, changed))
+        return list(self._names(self._view, path, self._names_changed(path)))
 
     def listing(self, path: bytes) -> StoredListing:
         """Return a listing of a znode's children as they are now."""
@@ -226,7 +225,7 @@ class TreeStore(Store):
         newer, older = dict(self._active.records), self._frozen_records
         view = self._view.hold()
         # A node in LMDB that has not changed since has all its ancestors there.
-        levels = [stored_children(view, self._scrub, self._file, self._keys, path)]
+        levels = [stored_children(view, self._scrub, self.file, self._keys, path)]
         try:
             yield top
             for each, record in newer.items():
@@ -244,7 +243,7 @@ class TreeStore(Store):
                     yield None
                 yield None if each in newer or each in older else stored
                 if children_of(stored):
-                    levels.append(stored_children(view, self._scrub, self._file, self._keys, each))
+                    levels.append(stored_children(view, self._scrub, self.file, self._keys, each))
         finally:
             for level in levels:
                 level.close()
@@ -253,7 +252,11 @@ class TreeStore(Store):
     def row_listing(self, table: Table, prefix: bytes) -> StoredListing:
         """Return a listing of the values of the rows with this prefix, as they are now."""
         start = TABLE_PREFIXES[table] + prefix
-        view, changed = self._view.hold(), self._rows_changed(table, start)
+        changed: dict[bytes, bytes | None] = {}
+        for memtable in (self._frozen, self._active):
+            if memtable is not None:
+                changed.update(memtable.rows_onward(table, start, start))
+        view = self._view.hold()
         return StoredListing(view, self._values(view, start, changed))
 
     def row(self, table: Table, key: bytes) -> bytes | None:
@@ -291,7 +294,7 @@ class TreeStore(Store):
         """
         start = TABLE_PREFIXES[table] + prefix
         first = TABLE_PREFIXES[table] + max(prefix, least)
-        found: _Rows = stored_rows(self._view, self._scrub, self._file, start, first)
+        found: _Rows = stored_rows(self._view, self._scrub, self.file, start, first)
         for memtable in (self._frozen, self._active):
             if memtable is not None:
                 found = _overlaid(found, memtable.rows_onward(table, start, first))
@@ -321,8 +324,8 @@ class TreeStore(Store):
         assert writer is self._flush, "not the checkpoint that was begun"
         assert writer.is_done, "not all is written"
         self._view.release()
-        self._view = SharedTransaction(self._file)
-        self._bounds = NameBounds(self._view.transaction, self._file.nodes)
+        self._view = SharedTransaction(self.file)
+        self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._flushed = writer.checkpoint
         self._frozen = None
         self._frozen_records = _NOTHING
@@ -335,15 +338,10 @@ class TreeStore(Store):
             return None
         return self._view.hold(), self._flushed
 
-    @property
-    def file(self) -> TreeFile:
-        """The environment and its databases, for transfers."""
-        return self._file
-
     def close(self) -> None:
         """Close the file. A checkpoint in progress must have been aborted."""
         self._view.release()
-        self._file.environment.close()
+        self.file.environment.close()
         if self._scrub is not None:
             self._scrub.close()
 
@@ -352,12 +350,10 @@ class TreeStore(Store):
         if self._scrub is not None:
             self._scrub.look_at_all(b"state")
             self._scrub.look_at_all(b"journal")
-        try:
-            stored = self._file.get_state(self._view.transaction, b"point")
+        with reading("tree", DamagedTree):
+            stored = self.file.get_state(self._view.transaction, b"point")
             self._flushed = Checkpoint() if stored is None else Checkpoint.decode(stored)
-            self._frozen = read_journal(self._file, self._view.transaction)
-        except lmdb.Error as error:
-            raise DamagedTree(f"the tree is damaged: {error}") from error
+            self._frozen = read_journal(self.file, self._view.transaction)
         self._frozen_records = _NOTHING if self._frozen is None else self._frozen.records
         path_key = self.row(Table.META, PATH_KEY)
         if path_key is not None:
@@ -370,7 +366,7 @@ class TreeStore(Store):
         records = self._frozen.records
         changes = SortedChanges(records, self._keys, self._bounds, self._limits.run)
         return CheckpointWriter(
-            self._file, checkpoint, changes, self._limits, has_journal=has_journal
+            self.file, checkpoint, changes, self._limits, has_journal=has_journal
         )
 
     def _key_paths(self, row: bytes) -> None:
@@ -393,7 +389,7 @@ class TreeStore(Store):
         if self._scrub is not None:
             self._scrub.look(b"nodes", key)
         try:
-            stored = self._view.transaction.get(key, None, self._file.nodes)
+            stored = self._view.transaction.get(key, None, self.file.nodes)
             if stored is None:
                 if self._scrub is None:
                     self._bounds.note_miss(parent, self._keys)
@@ -415,7 +411,7 @@ class TreeStore(Store):
             if self._scrub is not None:
                 self._scrub.look(b"rows", row)
             try:
-                stored = self._view.transaction.get(row, None, self._file.rows)
+                stored = self._view.transaction.get(row, None, self.file.rows)
             except lmdb.Error as error:
                 raise DamagedTree(f"the tree is damaged: {error}") from error
             value = None if stored is None else verified_row(row, stored)
@@ -430,21 +426,11 @@ class TreeStore(Store):
             changed = self._frozen.names_changed(parent) | changed
         return changed
 
-    def _rows_changed(self, table: Table, start: bytes) -> dict[bytes, bytes | None]:
-        """Return the rows with this prefix that changed in the memtables."""
-        changed: dict[bytes, bytes | None] = {}
-        for memtable in (self._frozen, self._active):
-            if memtable is not None:
-                records = memtable.records
-                for row in memtable.rows_changed(table, start):
-                    changed[row] = records[row]
-        return changed
-
     def _names(
         self, view: SharedTransaction, path: bytes, changed: dict[bytes, bool]
     ) -> Generator[bytes, None, None]:
         """Yield a znode's children, from a view and the changes since."""
-        yield from stored_names(view, self._scrub, self._file, self._keys, path, changed)
+        yield from stored_names(view, self._scrub, self.file, self._keys, path, changed)
         for name, is_there in changed.items():
             if is_there:
                 yield name
@@ -453,7 +439,7 @@ class TreeStore(Store):
         self, view: SharedTransaction, start: bytes, changed: dict[bytes, bytes | None]
     ) -> Generator[bytes, None, None]:
         """Yield the values of the rows with this prefix, from a view and the changes since."""
-        for row, value in stored_rows(view, self._scrub, self._file, start):
+        for row, value in stored_rows(view, self._scrub, self.file, start):
             if row not in changed:
                 yield value
         for newer in changed.values():

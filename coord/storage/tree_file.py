@@ -14,11 +14,10 @@ The hashes are keyed, so a client cannot choose paths that collide.
 """
 
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager
 from hashlib import blake2b
 from itertools import islice
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 
 import lmdb
 
@@ -26,10 +25,11 @@ from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
 from coord.state.store import Table
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.environment import Database, Environment, Transaction
+from coord.storage.environment import Database, Environment, Transaction, reading
 from coord.storage.errors import DamagedTree
+from coord.storage.log_format import POINT, packed_point
 from coord.storage.memtable import ITEM_BYTES
-from coord.storage.pages import Scrub, ScrubCursor
+from coord.storage.pages import Scrub
 
 DATABASES: Final = {b"nodes": True, b"rows": True, b"journal": True, b"state": True}
 """The databases of a tree, and whether all their values have a checksum to be checked."""
@@ -42,7 +42,6 @@ TAG_AT: Final = 16
 _PLAIN: Final = b"\0"
 _HASHED: Final = b"\1"
 _LENGTH: Final = Struct("<I")
-_POINT: Final = Struct(">qqQ")
 _PREFIXES_MAX: Final = 4096
 """How many parents' hashes are cached, in about 1 MB. A full cache is cleared."""
 _PREFIXES_BYTES_MAX: Final = 1 << 20
@@ -117,13 +116,12 @@ class Checkpoint:
 
     def encode(self) -> bytes:
         """Return it as it is stored."""
-        position = self.position
-        return _POINT.pack(position.index, position.epoch, position.chain) + self.configuration
+        return packed_point(self.position) + self.configuration
 
     @classmethod
     def decode(cls, data: bytes) -> "Checkpoint":
         """Read what `encode` made."""
-        return cls(LogPosition(*_POINT.unpack_from(data)), data[_POINT.size :])
+        return cls(LogPosition(*POINT.unpack_from(data)), data[POINT.size :])
 
 
 class TreeFile:
@@ -139,14 +137,9 @@ class TreeFile:
     @property
     def reusable_bytes(self) -> int:
         """Bytes of free pages in the file."""
-        transaction = self.environment.read()
         databases = self.nodes, self.rows, self.journal, self.state
-        try:
+        with reading("tree", DamagedTree), self.environment.read() as transaction:
             return self.environment.reusable_bytes(transaction, databases)
-        except lmdb.Error as error:
-            raise DamagedTree(f"the tree is damaged: {error}") from error
-        finally:
-            transaction.abort()
 
     def put_state(self, transaction: Transaction, name: bytes, value: bytes) -> None:
         """Store a value in the database `state`."""
@@ -259,20 +252,18 @@ def stored_names(
 ) -> Iterator[bytes]:
     """Yield the names of a znode's children in LMDB, except those in `changed`."""
     plain, hashed = keys.prefixes_below(b"" if path == b"/" else path)
-    with _finding_damage(), view.transaction.cursor(db=file.nodes) as cursor:
-        for key in _keys_from(scrub, b"nodes", cursor, plain):
+    key: bytes
+    with reading("tree", DamagedTree), view.transaction.cursor(db=file.nodes) as cursor:
+        for key in _scan(scrub, b"nodes", cursor, plain, values=False):
             if not key.startswith(plain):
                 break
             name = key[PREFIX_BYTES:]
             if name not in changed and name:  # the root stands among its own children
                 yield name
-        for key, stored in _items_from(scrub, b"nodes", cursor, hashed):
+        for key, stored in _scan(scrub, b"nodes", cursor, hashed):
             if not key.startswith(hashed):
                 break
-            value = verified(key, stored)
-            if value is None:
-                raise DamagedTree(f"a child of {shown(path)} is damaged")
-            name = name_in(value)
+            name = name_in(_verified_child(path, key, stored))
             if name not in changed:
                 yield name
 
@@ -282,13 +273,11 @@ def stored_children(
 ) -> Generator[tuple[bytes, bytes], None, None]:
     """Yield path and record of each child in LMDB; `path` is not the root."""
     start = keys.prefix_below(path)[:TAG_AT]
-    with _finding_damage(), view.transaction.cursor(db=file.nodes) as cursor:
-        for key, stored in _items_from(scrub, b"nodes", cursor, start):
+    with reading("tree", DamagedTree), view.transaction.cursor(db=file.nodes) as cursor:
+        for key, stored in _scan(scrub, b"nodes", cursor, start):
             if not key.startswith(start):
                 return
-            value = verified(key, stored)
-            if value is None:
-                raise DamagedTree(f"a child of {shown(path)} is damaged")
+            value = _verified_child(path, key, stored)
             if key[TAG_AT]:
                 yield path + b"/" + name_in(value), record_behind_name(value)
             else:
@@ -299,11 +288,18 @@ def stored_rows(
     view: SharedTransaction, scrub: Scrub | None, file: TreeFile, start: bytes, least: bytes = b""
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield the rows in LMDB whose keys begin with `start`, from `least` on."""
-    with _finding_damage(), view.transaction.cursor(db=file.rows) as cursor:
-        for row, stored in _items_from(scrub, b"rows", cursor, max(start, least)):
+    with reading("tree", DamagedTree), view.transaction.cursor(db=file.rows) as cursor:
+        for row, stored in _scan(scrub, b"rows", cursor, max(start, least)):
             if not row.startswith(start):
                 return
             yield row, verified_row(row, stored)
+
+
+def _verified_child(parent: bytes, key: bytes, stored: bytes) -> bytes:
+    value = verified(key, stored)
+    if value is None:
+        raise DamagedTree(f"a child of {shown(parent)} is damaged")
+    return value
 
 
 def verified_row(row: bytes, stored: bytes) -> bytes:
@@ -319,42 +315,15 @@ def shown(path: bytes) -> str:
     return repr(path.decode(errors="replace"))
 
 
-@contextmanager
-def _finding_damage() -> Iterator[None]:
-    """Turn LMDB's errors into DamagedTree."""
-    try:
-        yield
-    except lmdb.Error as error:
-        raise DamagedTree(f"the tree is damaged: {error}") from error
-
-
-def _keys_from(
-    scrub: Scrub | None, name: bytes, cursor: "lmdb.Cursor[bytes]", start: bytes
-) -> Iterator[bytes]:
-    passage = None if scrub is None else ScrubCursor(scrub, name, start)
-    found = cursor.iternext(values=False) if cursor.set_range(start) else iter(())
-    return found if passage is None else _passed_keys(passage, found)
-
-
-def _items_from(
-    scrub: Scrub | None, name: bytes, cursor: "lmdb.Cursor[bytes]", start: bytes
-) -> Iterator[tuple[bytes, bytes]]:
-    passage = None if scrub is None else ScrubCursor(scrub, name, start)
-    found = cursor.iternext() if cursor.set_range(start) else iter(())
-    return found if passage is None else _passed_items(passage, found)
-
-
-def _passed_keys(passage: ScrubCursor, found: Iterator[bytes]) -> Iterator[bytes]:
-    for key in found:
-        passage.reach(key)
-        yield key
-    passage.end()
-
-
-def _passed_items(
-    passage: ScrubCursor, found: Iterator[tuple[bytes, bytes]]
-) -> Iterator[tuple[bytes, bytes]]:
-    for item in found:
-        passage.reach(item[0])
-        yield item
-    passage.end()
+def _scan(
+    scrub: Scrub | None,
+    name: bytes,
+    cursor: "lmdb.Cursor[bytes]",
+    start: bytes,
+    *,
+    values: bool = True,
+) -> Iterator[Any]:
+    """Return the items, or only the keys, from `start` on. A scrub checks each leaf before LMDB."""
+    following = None if scrub is None else scrub.look(name, start)
+    found = cursor.iternext(values=values) if cursor.set_range(start) else iter(())  # type: ignore[call-overload,unused-ignore]
+    return found if scrub is None else scrub.passing(name, following, found)

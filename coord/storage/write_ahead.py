@@ -71,7 +71,6 @@ class Frame:
     hard: HardState
     """The full hard state after the write."""
     entries: tuple[LogEntry, ...]
-    """The appended entries."""
     flushed: int
     """How many frames of the cycle were flushed when this one was written."""
 
@@ -105,10 +104,6 @@ def _bytes_of(entries: Sequence[LogEntry]) -> int:
     return size
 
 
-def _pages_of(size: int) -> int:
-    return -(-size // PAGE_BYTES)
-
-
 def _is_intact(data: bytes, at: int) -> bool:
     checksum, size = _HEAD.unpack_from(data, at)[:2]
     checked = data[at + _CHECKSUM_BYTES : at + size]
@@ -125,9 +120,8 @@ def read_file(folder: Path) -> bytes:
 
 def proven_in(data: bytes) -> int:
     """Return the transaction whose flush the first frame proves (rule 3); 0 for none."""
-    return (
-        int(_HEAD.unpack_from(data)[3]) if len(data) >= _HEAD_BYTES and _is_intact(data, 0) else 0
-    )
+    is_intact = len(data) >= _HEAD_BYTES and _is_intact(data, 0)
+    return int(_HEAD.unpack_from(data)[3]) if is_intact else 0
 
 
 def frames_in(data: bytes, cycle: Cycle) -> dict[int, Frame]:
@@ -141,7 +135,7 @@ def frames_in(data: bytes, cycle: Cycle) -> dict[int, Frame]:
             under_way, sequence = divmod(sequence, 1 << _SEQUENCE_BITS)
             content = _decoded(data[at : at + size], index, hard_bytes)
             frames[sequence] = Frame(*content, flushed=sequence - under_way)
-            pages = _pages_of(size)
+            pages = -(-size // PAGE_BYTES)
         at += pages * PAGE_BYTES
     return frames
 
@@ -152,13 +146,7 @@ def _decoded(frame: bytes, index: int, hard_bytes: int) -> tuple[HardState, tupl
     entries: list[LogEntry] = []
     while at < len(frame):
         size: int = read_i32_be(frame, at)
-        if size:
-            value = frame[at + _LENGTH_BYTES : at + _LENGTH_BYTES + size]
-        # an older layout: these are the epoch's high bytes, and the length follows the head
-        else:
-            end = at + records.ENTRY_BYTES
-            size = records.ENTRY_BYTES + read_i32_be(frame, end)
-            value = frame[at:end] + frame[end + _LENGTH_BYTES : at + _LENGTH_BYTES + size]
+        value = frame[at + _LENGTH_BYTES : at + _LENGTH_BYTES + size]
         entries.append(records.entry_in(index + len(entries), value))
         at += _LENGTH_BYTES + size
     return hard, tuple(entries)

@@ -56,7 +56,7 @@ def test_a_backup_says_what_it_holds_and_has_the_digest_of_its_zxid(replica, bac
     machine = replica.server.machine
     *_, (reading, _, _) = read(io.BytesIO(backup))
     summary = reading.summary
-    assert reading.is_whole
+    assert reading.is_complete
     assert (summary.zxid, summary.znodes) == (machine.zxid, machine.node_count)
     assert int(summary.digest, 16) == machine.digest == recompute_digest(replica.storage.tree)
 
@@ -273,8 +273,8 @@ def test_without_its_log_a_folder_with_two_trees_gives_no_backup(replica, tmp_pa
 
 
 def test_a_backup_whose_records_do_not_have_its_digest_is_refused(replica):
-    pieces = Backup.begin(replica.storage.tree, TIME_MS)
-    pieces.summary = attrs.evolve(pieces.summary, digest="0" * 16)
+    begun = Backup.begin(replica.storage.tree, TIME_MS)
+    pieces = Backup(attrs.evolve(begun.summary, digest="0" * 16), begun._export)
     assert not pieces.is_over
     *parts, end = pieces
     assert pieces.is_over

@@ -1,6 +1,5 @@
 """The durable log."""
 
-import struct
 import threading
 import time
 
@@ -188,11 +187,6 @@ def test_each_field_of_the_hard_state_is_stored_with_the_transaction(votes):
     hard = HardState(4, 3, 2, 1, LogPosition(6, 3, 1 << 63), VoteState(**votes))
     packed = packed_hard(hard, 9)
     assert (unpacked_hard(packed), transaction_of(packed)) == (hard, 9)
-
-
-def test_a_hard_state_without_a_reach_is_read():
-    older = struct.pack(">qqqq", 4, 3, 2, 1)
-    assert (unpacked_hard(older), transaction_of(older)) == (HardState(4, 3, 2, 1), None)
 
 
 def test_an_intact_entry_of_another_history_is_damage(open_log):

@@ -56,13 +56,13 @@ def test_without_the_chain_of_entries_a_torn_write_may_pass_for_a_whole_one(tmp_
 
 def test_without_its_checksum_a_torn_write_ahead_counts(tmp_path, monkeypatch):
     monkeypatch.setattr(write_ahead, "crc32", lambda _: 7)
-    with pytest.raises((AssertionError, IndexError)):
+    with pytest.raises((AssertionError, IndexError, DamagedLog)):
         play(tmp_path, cuts=500, seed=1)
 
 
 def test_what_is_behind_a_torn_write_does_not_count(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery, "_choose_frames", lambda _, frames, __: ([*frames.values()], 0))
-    with pytest.raises((AssertionError, DamagedLog)):
+    with pytest.raises((AssertionError, DamagedEntry)):
         play(tmp_path, cuts=500, seed=1)
 
 

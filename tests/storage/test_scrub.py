@@ -9,7 +9,7 @@ import pytest
 from coord.consensus.log import LogPosition
 from coord.state.store import Table
 from coord.storage.errors import DamagedTree
-from coord.storage.pages import NUMBER_AT, Scrub, ScrubCursor
+from coord.storage.pages import NUMBER_AT, Scrub
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import DATABASES
@@ -123,7 +123,7 @@ def test_no_answer_is_wrong_while_a_damaged_tree_is_looked_at(made, path, seed):
 
 
 def test_pages_are_looked_at_once_and_those_asked_for_first(path):
-    scrub = Scrub(path / "data.mdb", DamagedTree, DATABASES)
+    scrub = Scrub(path / "data.mdb", DATABASES)
     following = scrub.look(b"nodes", b"")
     assert scrub.look(b"nodes", following[:-1]) == following, "between the two lies no other page"
     scrub.look_at_all(b"nodes")
@@ -136,13 +136,14 @@ def test_pages_are_looked_at_once_and_those_asked_for_first(path):
 
 @pytest.mark.parametrize("lmdb_shows_it", [True, False])
 def test_a_range_checks_the_next_leaf_at_its_first_key_or_at_the_end(path, lmdb_shows_it):
-    with closing(Scrub(path / "data.mdb", DamagedTree, DATABASES)) as scrub:
+    with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
         first_of_next = scrub.look(b"rows", b"")
     flip_bit(path, b"rows", first_of_next, 0)
-    with closing(Scrub(path / "data.mdb", DamagedTree, DATABASES)) as scrub:
-        cursor = ScrubCursor(scrub, b"rows", b"")
+    with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
+        found = iter([first_of_next] if lmdb_shows_it else [])
+        keys = scrub.passing(b"rows", scrub.look(b"rows", b""), found)
         with pytest.raises(DamagedTree):
-            cursor.reach(first_of_next) if lmdb_shows_it else cursor.end()
+            next(keys)
 
 
 @pytest.mark.parametrize("checked_bytes_max", [0, 1 << 30])

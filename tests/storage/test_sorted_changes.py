@@ -120,9 +120,9 @@ def test_the_loop_can_look_at_the_clock_after_every_run_and_every_few_puts(bound
     assert max(len(nodes) for _, nodes in changes.in_order(8)) <= 8
 
 
-def test_many_keys_are_found_in_order_by_how_they_begin():
+def test_many_keys_are_found_in_order_from_any_key_on():
     keys, found = [b"%06d" % n for n in range(0, 10**6, 300)], SortedKeys()
     for key in sorted(keys, key=lambda key: key[::-1]):
         found.add(key)
-    for prefix in (b"", b"1", b"34", b"9996", b"x"):
-        assert found.beginning(prefix) == [key for key in keys if key.startswith(prefix)]
+    for least in (b"", b"1", b"34", b"9996", b"x"):
+        assert list(found.onward(least)) == [key for key in keys if key >= least]

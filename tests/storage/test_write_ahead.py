@@ -108,14 +108,6 @@ def test_a_write_counts_when_those_before_it_are_flushed_too(log, open_log, monk
     assert log.last_index == open_log().last_index == (0 if fails else 2)
 
 
-def test_frames_are_read_whose_entries_have_their_length_before_the_payload():
-    hard, packed = log_format.packed_hard(HardState(), 1), log_format.packed_entry(ENTRIES[0])
-    head, payload = packed[: log_format.ENTRY_BYTES], ENTRIES[0].payload
-    older = bytes(write_ahead._HEAD_BYTES) + hard + 2 * (head + len(payload).to_bytes(4) + payload)
-    _hard, read = write_ahead._decoded(older, 1, len(hard))
-    assert [log_format.packed_entry(entry) for entry in read] == [packed] * 2
-
-
 def test_what_a_client_writes_is_no_frame(log, open_log):
     """An old frame's second page begins with bytes that a client chose."""
     write(log, ENTRIES[0])
