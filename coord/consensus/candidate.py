@@ -21,10 +21,8 @@ C6. Fast path only: the entries that the promisers' votes force follow the best 
 from typing import ClassVar, Final
 
 from coord.consensus import checks
-from coord.consensus.configuration import Configuration
 from coord.consensus.fast_forced import forced_entries, promised_words
 from coord.consensus.history import PartialHistory
-from coord.consensus.log import ORIGIN
 from coord.consensus.membership import Membership
 from coord.consensus.messages import (
     Fetch,
@@ -37,7 +35,7 @@ from coord.consensus.messages import (
     Refusal,
     TimeoutNow,
 )
-from coord.consensus.role import Change, Follow, Lead, NodeState, Role, RoleName
+from coord.consensus.role import Change, Follow, Lead, NodeState, Role, RoleName, Stand
 
 NONCE_MAX: Final = (1 << 62) - 1
 """Nonces are random up to this number, so a reply from before a restart matches no pre-vote."""
@@ -57,7 +55,7 @@ class PreVoteRound:
             ensemble=node.membership.ensemble,
             disk_id=node.settings.disk_id,
             nonce=node.draw(1, NONCE_MAX),
-            empty=node.journal.log.last.index == ORIGIN.index,
+            empty=node.journal.log.last.index == 0,
             succeeds=succeeds,
             configuration=node.journal.configurations.committed_index,
         )
@@ -71,18 +69,19 @@ class PreVoteRound:
         """Ask one peer, if it is a voter that has not granted."""
         is_voter = peer in self._node.membership.other_voters
         if is_voter and all(peer != granter for granter, _ in self._granted):
-            self._node.outbox.send(peer, self.message)
+            self._node.send(peer, self.message)
 
-    def take(self, sender: int, reply: PreVoteReply) -> None:
-        """Count a reply."""
+    def take(self, sender: int, reply: PreVoteReply) -> Stand | None:
+        """Count a reply; return the change of role if the pre-vote is won."""
         self._node.see(reply.promised)
         if reply.nonce == self.message.nonce and reply.granted:
             self._granted.add((sender, reply.disk_id))
+        return Stand() if self.is_won else None
 
     @property
     def is_won(self) -> bool:
         """Whether enough voters have granted for this replica to become a candidate."""
-        return checks.pre_vote_suffices(self._node.membership, self._granted)
+        return checks.promise_suffices(self._node.membership, self._granted)
 
 
 class CandidateRole(Role):
@@ -109,7 +108,7 @@ class CandidateRole(Role):
             configuration=node.journal.configurations.committed_index,
         )
         for peer in self._voters:
-            node.outbox.send_when_durable(peer, self._prepare)
+            node.send_when_durable(peer, self._prepare)
 
     def receive(self, sender: int, message: Message) -> Change | None:
         """Handle a message of the candidate's epoch."""
@@ -157,9 +156,8 @@ class CandidateRole(Role):
 
     def forgive_pause(self) -> None:
         """Allow two heartbeat intervals for the messages that arrived during the pause."""
-        self._give_up_ms = max(
-            self._give_up_ms, self._node.now_ms + 2 * self._node.settings.heartbeat_ms
-        )
+        grace_ms = 2 * self._node.settings.heartbeat_ms
+        self._give_up_ms = max(self._give_up_ms, self._node.now_ms + grace_ms)
 
     def _schedule(self) -> None:
         resend_ms = self._node.now_ms + self._node.settings.heartbeat_ms
@@ -169,7 +167,7 @@ class CandidateRole(Role):
         is_voter = peer in self._voters
         promise = self._promises.get(peer)
         if self._has_own_promise and is_voter and (promise is None or not promise.is_whole):
-            self._node.outbox.send(peer, self._prepare)
+            self._node.send(peer, self._prepare)
 
     def _give_up(self) -> Follow:
         heartbeat_ms = self._node.settings.heartbeat_ms
@@ -200,21 +198,27 @@ class CandidateRole(Role):
             self._fetch()
             return None
         committed = self._known_as_committed()
-        membership = Membership(self._in_force(committed), node.settings)
+        best = self._history or PartialHistory(node.journal.log.end)
+        known = node.journal.configurations
+        in_force = known.in_force_after(best.start.index, best.entries, committed)
+        membership = Membership(in_force, node.settings)
         if not self._is_elected(membership):
             self._ask_also(membership)
             return None
-        return self._lead(membership, highest[0], promises, committed)
+        return self._lead(membership, best, highest[0], promises, committed)
 
     def _lead(
-        self, membership: Membership, epoch: int, promises: dict[int, Promise], committed: int
+        self,
+        membership: Membership,
+        best: PartialHistory,
+        epoch: int,
+        promises: dict[int, Promise],
+        committed: int,
     ) -> Lead | None:
         """Lead with the best history, whose current epoch is `epoch`; None: wait for promises."""
-        journal = self._node.journal
-        best = self._history or PartialHistory(journal.log.end)
         if membership.system.replicates_fast is None:
             return Lead(best.entries, best.tip.index, promises, committed)
-        words = promised_words(self._node.disk, journal, promises, epoch)  # C6
+        words = promised_words(self._node.disk, self._node.journal, promises, epoch)  # C6
         forced = forced_entries(membership.electorates[-1], best.tip, words)
         if forced is None:
             return None
@@ -247,24 +251,18 @@ class CandidateRole(Role):
             known += [mark.index for mark in ends if journal.log.holds(mark)]
         return max(known)
 
-    def _in_force(self, committed: int) -> tuple[Configuration, ...]:
-        """Return the configurations in force in the best history."""
-        journal = self._node.journal
-        best = self._history or PartialHistory(journal.log.end)
-        return journal.configurations.in_force_after(best.start.index, best.entries, committed)
-
     def _ask_also(self, membership: Membership) -> None:
         """Ask the voters that only the best history names (C2)."""
         for peer in membership.other_voters:
             if peer not in self._voters:
-                self._node.outbox.send(peer, self._prepare)
+                self._node.send(peer, self._prepare)
         self._voters = tuple({*self._voters, *membership.other_voters})
 
     def _fetch(self) -> None:
         marks = self._node.journal.marks()
         if self._history is not None:
             marks = (self._history.tip,)
-        self._node.outbox.send(self._source, Fetch(self.epoch, marks))
+        self._node.send(self._source, Fetch(self.epoch, marks))
 
     def _take_history(self, sender: int, message: History) -> Change | None:
         if not self._is_fetching or sender != self._source:
@@ -303,7 +301,7 @@ class CandidateRole(Role):
         if better:
             best = max(better, key=lambda peer: better[peer])
             node.asked_to_stand[best] = node.journal.rank[0]
-            node.outbox.send(best, TimeoutNow(self.epoch))
+            node.send(best, TimeoutNow(self.epoch))
         else:
             node.asked_to_stand.clear()
         return Follow(wait_ms=node.draw_patience_ms())

@@ -10,7 +10,6 @@
 | commit on the fast path     | is a fast quorum | every Q1 shares a voter with any two of them    |
 | keep leading                | contains a Q2    | the leader can commit, even with no Q1 left     |
 | confirm a read              | meets every Q1   | no later leader can have had its promises       |
-| read without a leader       | meets every Q2   | each committed entry is on one of its disks     |
 | accept writes               | contains a Q2    | the disks with free space can commit them       |
 | discard an unreadable entry | meets every Q2   | no Q2 can have stored the entry                 |
 | one leader for each epoch   | (no quorum)      | an epoch contains the id of its owner           |
@@ -19,7 +18,6 @@ Each function demands its set in every configuration in force, and each configur
 the disks that it names. To found an ensemble, every configured voter must promise.
 """
 
-from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
 
@@ -28,15 +26,10 @@ from coord.consensus.membership import Disk, Membership
 
 
 def promise_suffices(membership: Membership, promisers: AbstractSet[Disk]) -> bool:
-    """Tell whether a candidate may lead with these promises."""
+    """Tell whether a candidate may lead with these promises, or has won its pre-vote."""
     if membership.is_founding:
-        return _are_all_voters(membership, promisers)
+        return all(len(e.among(promisers)) == len(e.voters) for e in membership.electorates)
     return all(e.system.is_election_quorum(e.among(promisers)) for e in membership.electorates)
-
-
-def pre_vote_suffices(membership: Membership, granters: AbstractSet[Disk]) -> bool:
-    """Tell whether a replica has won its pre-vote."""
-    return promise_suffices(membership, granters)
 
 
 def synchronisation_suffices(membership: Membership, stored: dict[Disk, int], initial: int) -> bool:
@@ -70,13 +63,6 @@ def read_confirmation_reaches(membership: Membership, answered: dict[Disk, int])
     return min([e.system.highest_confirmed(e.positions(answered)) for e in membership.electorates])
 
 
-def leaderless_read_suffices(membership: Membership, answered: AbstractSet[Disk]) -> bool:
-    """Tell whether each committed entry must be on one of these disks."""
-    return all(
-        e.system.meets_every_replication_quorum(e.among(answered)) for e in membership.electorates
-    )
-
-
 def has_room(membership: Membership, with_room: AbstractSet[int]) -> bool:
     """Tell whether writes can be committed on the disks of these replicas."""
     return all(e.system.is_replication_quorum(with_room) for e in membership.electorates)
@@ -84,14 +70,12 @@ def has_room(membership: Membership, with_room: AbstractSet[int]) -> bool:
 
 def discard_suffices(membership: Membership, never_had_it: AbstractSet[Disk]) -> bool:
     """Tell whether an entry that these disks never had cannot have been committed."""
-    return leaderless_read_suffices(membership, never_had_it)
+    return all(
+        e.system.meets_every_replication_quorum(e.among(never_had_it))
+        for e in membership.electorates
+    )
 
 
 def owns_epoch(replica: int, epoch: int) -> bool:
     """Tell whether a replica may act as the candidate or leader of an epoch."""
     return owner_of(epoch) == replica
-
-
-def _are_all_voters(membership: Membership, disks: Iterable[Disk]) -> bool:
-    present = set(disks)
-    return all(len(e.among(present)) == len(e.voters) for e in membership.electorates)

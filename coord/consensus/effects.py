@@ -68,27 +68,34 @@ class SendSnapshot:
 class Effects:
     """The work for the driver; the module's docstring gives the order."""
 
-    persist: tuple[Persist, ...] = ()
-    send: Sequence[tuple[int, Message]] = ()
-    """(peer, message)."""
-    send_when_stored: Sequence[tuple[int, int, Message]] = ()
-    """(number of a Persist, peer, message)."""
-    install: InstalledSnapshot | None = None
-    apply: Sequence[LogEntry] = ()
-    confirmed: Sequence[tuple[int, int]] = ()
-    """(token, index) of read barriers."""
-    failed: Sequence[int] = ()
-    """Tokens of read barriers that cannot be confirmed, because this replica does not lead."""
-    snapshots: Sequence[SendSnapshot] = ()
-    discard: Sequence[str] = ()
-    """Names of received snapshots that are not needed."""
+    def __init__(self) -> None:
+        self.persist: tuple[Persist, ...] = ()
+        self.send: list[tuple[int, Message]] = []
+        """(peer, message)."""
+        self.send_when_stored: Sequence[tuple[int, int, Message]] = ()
+        """(number of a Persist, peer, message)."""
+        self.install: InstalledSnapshot | None = None
+        self.apply: Sequence[LogEntry] = ()
+        self.confirmed: list[tuple[int, int]] = []
+        """(token, index) of read barriers."""
+        self.failed: list[int] = []
+        """Tokens of read barriers that cannot be confirmed, because this replica does not lead."""
+        self.snapshots: list[SendSnapshot] = []
+        self.discard: list[str] = []
+        """Names of received snapshots that are not needed."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to do."""
+        if self.send or self.send_when_stored or self.persist or self.apply or self.confirmed:
+            return False
+        return self.install is None and not (self.failed or self.snapshots or self.discard)
 
     def __bool__(self) -> bool:
-        return self is not NOTHING
+        return not self.is_empty
 
 
 NOTHING: Final = Effects()
-"""No effects. It is the only Effects object that is false."""
 
 
 class PendingPersist:

@@ -66,7 +66,7 @@ class WindowKeeper:
 
     def fail_barriers(self) -> None:
         """Fail the reads that wait."""
-        self._node.outbox.failed.extend(self._waiting)
+        self._node.effects.failed.extend(self._waiting)
         self._waiting.clear()
 
     def check_contact_soon(self) -> None:
@@ -134,7 +134,7 @@ class WindowKeeper:
         self._sent_ms = self._node.now_ms
         self._voting.join(self._opened)
         for peer in self._node.membership.other_voters:
-            self._node.outbox.send(peer, self._opened)
+            self._node.send(peer, self._opened)
 
     def _keep_open(self, opened: OpenWindow) -> None:
         node = self._node
@@ -202,7 +202,7 @@ class WindowKeeper:
         self._sent_ms = self._node.now_ms
         for peer in self._node.membership.other_voters:
             if self._closing is not None and all(peer != voter for voter, _ in self._words):
-                self._node.outbox.send(peer, self._closing)
+                self._node.send(peer, self._closing)
 
     def _finish_closing(self) -> None:
         """Resume once the final words suffice. Until then ask again, and resign in the end (W5)."""

@@ -81,7 +81,7 @@ class FastPath:
             case CloseWindow() if is_leaders:
                 word = voting.close(message)
                 if word is not None:
-                    node.outbox.send_when_durable(sender, word)
+                    node.send_when_durable(sender, word)
             case FinalWord() if self._keeper is not None:
                 self._keeper.take_word(sender, message)
             case _:

@@ -95,7 +95,7 @@ class Voting:
         """Offer a batch of operations to all voters, and vote for it."""
         message = Offer(self._journal.promised, self.window, payload)
         for peer in self._node.membership.other_voters:
-            self._node.outbox.send(peer, message)
+            self._node.send(peer, message)
         self._cast(payload)
 
     def _cast(self, payload: bytes) -> None:
@@ -154,7 +154,7 @@ class Voting:
         self._sent_index = fresh[-1].index
         message = Vote(self._epoch, self._votes.window, self._node.disk[1], marks)
         for peer in self._node.membership.other_voters:
-            self._node.outbox.send_when_durable(peer, message)
+            self._node.send_when_durable(peer, message)
         number = self._journal.number + (not self._votes.are_written)
         self._unstored.append((number, message))
         self.stored()

@@ -125,11 +125,11 @@ class FollowerRole(Role):
             case Heartbeat():
                 self._answer_heartbeat(sender, message)
             case Prepare() if not self._is_adopted:
-                self._node.outbox.send_when_durable(sender, self._promise(answered_round=0))
+                self._node.send_when_durable(sender, self._promise(answered_round=0))
             case Fetch():
                 self._answer_fetch(sender, message)
-            case PreVoteReply():
-                return self._take_reply(sender, message)
+            case PreVoteReply() if self._pre_vote is not None:
+                return self._pre_vote.take(sender, message)
             case TimeoutNow():
                 return self._take_over(message.epoch)
             case _:
@@ -206,18 +206,19 @@ class FollowerRole(Role):
             if self._node.now_ms - self._asked_ms > self._node.settings.election_ms:
                 self._pre_vote = None
         self._learn_commit(message.commit_index)
+        is_stored = self._journal.durable.current_epoch == self.epoch
         reply = HeartbeatReply(
             epoch=self.epoch,
             round=message.round,
             sent_ms=message.sent_ms,
             disk_id=self._node.settings.disk_id,
-            stored=self._stored_index,
+            stored=self._log.durable_index if is_stored else -1,
             gathered=self._gathered_index,
         )
-        self._node.outbox.send(sender, reply)
+        self._node.send(sender, reply)
         if not self._is_adopted and self._history is None:
             promise = self._promise(answered_round=message.round)
-            self._node.outbox.send_when_durable(sender, promise)
+            self._node.send_when_durable(sender, promise)
 
     def _answer_fetch(self, sender: int, message: Fetch) -> None:
         """Send a candidate the next piece of this log, which does not change meanwhile (F4)."""
@@ -230,7 +231,7 @@ class FollowerRole(Role):
             bytes_max = self._node.settings.limits.message
             entries = log.entries(shared.index + 1, log.last.index, bytes_max)
         before = shared or LogPrefix(log.base.index, log.base.chain)
-        self._node.outbox.send(sender, History(self.epoch, before, log.last.index, entries))
+        self._node.send(sender, History(self.epoch, before, log.last.index, entries))
 
     def _promise(self, answered_round: int) -> Promise:
         current_epoch, last_index = self._journal.rank
@@ -247,11 +248,6 @@ class FollowerRole(Role):
         return promise if answered_round or votes is None else votes.added_to(promise)
 
     @property
-    def _stored_index(self) -> int:
-        adopted = self._journal.durable.current_epoch == self.epoch
-        return self._log.durable_index if adopted else -1
-
-    @property
     def _gathered_index(self) -> int:
         if self._is_adopted:
             return self._log.last.index
@@ -264,9 +260,7 @@ class FollowerRole(Role):
         if self._node.now_ms < self.deadline_ms:
             return None
         self._leader = None
-        return self._hold_pre_vote(
-            succeeds=0 if self._pre_vote is None else self._pre_vote.message.succeeds
-        )
+        return self._hold_pre_vote(0 if self._pre_vote is None else self._pre_vote.message.succeeds)
 
     def forgive_pause(self) -> None:
         """Allow two heartbeat intervals for the messages that arrived during the pause."""
@@ -302,7 +296,7 @@ class FollowerRole(Role):
         self._needs_ack = True
         if not self._is_adopted and self._leader is not None:
             promise = self._promise(answered_round=0)
-            self._node.outbox.send_when_durable(self._leader, promise)
+            self._node.send_when_durable(self._leader, promise)
         return is_needed
 
     def _is_ahead(self, snapshot: InstalledSnapshot) -> bool:
@@ -326,9 +320,9 @@ class FollowerRole(Role):
         if self._is_adopted:
             ack = Ack(self.epoch, disk_id, self._log.last.index, gathered)
             for peer in self._node.membership.other_voters if tells_all else (self._leader,):
-                self._node.outbox.send_when_durable(peer, ack)
+                self._node.send_when_durable(peer, ack)
         else:
-            self._node.outbox.send(self._leader, Ack(self.epoch, disk_id, -1, gathered))
+            self._node.send(self._leader, Ack(self.epoch, disk_id, -1, gathered))
 
     def _take_over(self, epoch: int) -> Change | None:
         """Hold a pre-vote because the leader asks for it. The leader repeats its request."""
@@ -355,9 +349,3 @@ class FollowerRole(Role):
         self.deadline_ms = node.now_ms + node.draw(self._retry_ms // 2, self._retry_ms)
         self._retry_ms = min(2 * self._retry_ms, node.settings.election_ms)
         return None
-
-    def _take_reply(self, sender: int, reply: PreVoteReply) -> Change | None:
-        if self._pre_vote is None:
-            return None
-        self._pre_vote.take(sender, reply)
-        return Stand() if self._pre_vote.is_won else None

@@ -6,15 +6,16 @@ change takes effect in memory at once. `collect` turns all changes so far into o
 disk, a `Persist`, and `stored` notes which writes are durable.
 
 J1. Entries are consecutive, and the chain of each follows from the entry before it.
-J2. `promised` only rises. A replica adopts the history of the promised epoch and of no other.
+J2. `promised` only rises. To *adopt* that epoch is to replace the log by its leader's log, the
+    *history*, and to make the epoch `current_epoch`. A replica adopts no other epoch.
 J3. A committed entry is never dropped: truncations and snapshots stay above the commit index.
 J4. The history and `current_epoch` change in one Persist (`adopt`). Until the promised epoch is
     adopted, only committed entries enter the log (`fill`).
 J5. An entry stays in memory until it is durable.
 J6. If damage has cut off the end of the log, `owed` says where the log ended. The disk remembers
     that too, until the log is as long again or another history replaces it.
-J7. Fast path only: `votes` follow the log on the disk and share its writes. The journal tells them
-    whenever the end of the log changes.
+J7. Fast path only: the disk stores `votes` as entries beyond the end of the log, in the same
+    writes. An entry that joins the log either confirms the first vote or voids them all.
 """
 
 from collections import deque
@@ -47,7 +48,7 @@ class Journal:
     def __init__(self, recovered: Recovered, reader: LogReader, tail_bytes_max: int) -> None:
         hard = recovered.hard
         end, last_index = hard.reach, reader.last_index
-        if hard.votes.behind.index:  # J7
+        if hard.votes.behind.index:  # the log ends there, and the disk's later entries are votes
             end, last_index = hard.votes.behind, min(last_index, hard.votes.behind.index)
         self.log = EntryLog(reader, last_index, tail_bytes_max)
         self.votes = None if hard.votes == NO_VOTES else VoteLog(self.log, hard)
@@ -63,7 +64,7 @@ class Journal:
         self.number = self.stored_number = 0
         """The number of the last Persist, and of the last one that is durable."""
         self._written = self.durable = hard
-        """The hard state after each of those two."""
+        """The hard state after the last Persist, and after the last durable one."""
         self._pending: deque[PendingPersist] = deque()
         require(hard.current_epoch <= hard.promised, "J2: the adopted epoch was promised")
         require(self.commit_index <= last_index, "J3: committed entries are in the log")
@@ -81,9 +82,10 @@ class Journal:
         return None if lost is None or lost.index <= self.log.last.index else lost
 
     def marks(self) -> tuple[LogPrefix, ...]:
-        """Return prefixes from the end of the log down to the commit index, ever further apart.
+        """Return samples of this log, by which another replica finds where their logs agree.
 
-        Every later leader holds all committed entries, so it shares at least the last prefix.
+        Each is an index and its chain. They go from the end down to the commit index, in doubling
+        steps. Every later leader holds all committed entries, so it shares at least the last one.
         """
         log = self.log
         lowest = max(log.base.index, min(self.commit_index, log.last.index))
@@ -137,11 +139,11 @@ class Journal:
         self.current_epoch, self._lost_end = epoch, None
 
     def fill(self, entries: Sequence[LogEntry]) -> None:
-        """Store committed entries before the history that they belong to is adopted.
+        """Store committed entries of a history that is too long to gather in memory (J4).
 
-        This cannot make a wrong log win an election. If the entries were committed after this log's
-        current epoch, every election quorum has a voter with a higher current epoch, so this log is
-        never the best. If they were committed in that epoch, the log only grows within it.
+        The log grows without a new current epoch, but that cannot make it win an election wrongly.
+        If a later epoch committed the entries, every election quorum has a voter with a higher
+        current epoch. If the current epoch committed them, they belong in this log anyway.
         """
         self._merge(entries)
         self.commit(entries[-1].index)
@@ -260,7 +262,7 @@ class Journal:
         return self.votes
 
     def confirm_votes(self, prefix: LogPrefix) -> bool:
-        """Append the votes that lead to a prefix of the leader's log; tell whether any waited."""
+        """Append the votes up to a prefix of the leader's log; tell whether votes existed."""
         votes = self.votes
         if votes is None or not votes.entries:
             return False

@@ -1,26 +1,27 @@
 """Leader: replicates its history, commits entries, confirms reads, and hands over.
 
-L1. The leader begins with the promises of an election quorum and the best history among them. It
-    appends one entry of its own, which ends its *initial history*, and stores that history and the
-    epoch in one transaction.
-L2. The leader is *established* once a replication quorum has stored the initial history and the
-    epoch. Before that it commits, proposes and confirms nothing. Until the ensemble's very first
-    entry is known to be committed, all voters must store that history.
+L1. The leader begins with the promises of an election quorum, and with the best log among those
+    voters. It appends one entry of its own; the log up to there is its *initial history*. It stores
+    that history and its epoch in one transaction, and so does each follower, which *adopts* them.
+L2. The leader is *established* once a replication quorum has adopted the epoch. Before that it
+    commits, proposes and confirms nothing. In a new ensemble, all voters must adopt the epoch.
 L3. An entry is committed when a replication quorum has stored the log up to it in this epoch. The
-    leader's own disk counts only after its write, and need not be in the quorum.
+    leader's own disk counts only after its flush, and need not be in the quorum.
 L4. The leader serves while a replication quorum answers it, even if no election quorum is left.
     Otherwise it stops serving and says so in its heartbeats, so that the followers may elect
     another. It keeps its epoch, and resumes if the quorum returns before an election.
 L5. A member that has promised a later epoch can never follow this one. The leader then stands for a
     still higher epoch, if a pre-vote shows that it would win.
 L6. A read is confirmed when a set that meets every election quorum has answered a heartbeat sent
-    after the read. A follower may commit before the leader does (F7), but never beyond what the
-    leader has announced as stored. So the read waits for the announced entries too.
+    after the read. The leader also announces how far its own disk is, and a follower may commit up
+    to there before the leader does (F7 in `follower`). So the read waits for those entries too.
 L7. Only an established leader proposes a configuration, and only when the previous change is over.
-    When a joint configuration is committed, the leader appends the final entry, and sends it to the
-    removed members too. A removed leader leads until that is committed, and then hands over.
+    When a joint configuration is committed, the leader appends a final entry that repeats it. The
+    removed members get that entry too. A removed leader hands over once the entry is committed.
 L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory, so
     that it accepts no writes. It does so only if the voters with working disks can elect a leader.
+
+Progress is counted by *disk*, a replica's id with its disk id: an emptied replica counts anew.
 """
 
 from collections import deque
@@ -54,9 +55,9 @@ from coord.consensus.settings import IDLE_HEARTBEATS
 class ReadIndex:
     """The read barriers that wait for proof that the leader still leads (L6).
 
-    The answers to a later heartbeat prove that no newer leader existed when the read arrived. So
-    the index noted with the barrier covers every write acknowledged before the read. One heartbeat
-    serves all waiting barriers; a barrier that arrives while it is in flight waits for the next.
+    A barrier is the driver's token for a read, and the commit index when the read arrived. Answers
+    to a later heartbeat prove that no newer leader existed then, so that index covers every earlier
+    write. One heartbeat serves all barriers that wait when it is sent. A round is its number.
     """
 
     def __init__(self) -> None:
@@ -132,13 +133,14 @@ class LeaderRole(Role):
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._round = 0
-        # When the last periodic heartbeat left, and until when an idle pace may delay answers.
+        # When the last periodic heartbeat left; until when answers may be late as it was idle.
         self._beat_ms = self._idle_ms = node.now_ms
         self._barriers = ReadIndex()
         self._announced = 0
         """The highest index that the leader has announced as stored on its own disk (L6)."""
         self._announced_until = 0
         self._renewal: PreVoteRound | None = None
+        """The pre-vote for a higher epoch (L5)."""
         self._heir = 0
         """The only replica that may take over; 0 for any voter."""
         self._last_asked: Disk | None = None
@@ -178,7 +180,7 @@ class LeaderRole(Role):
             members=tuple(attrs.evolve(m, disk_id=disk_ids.get(m.id, 0)) for m in members),
         )
 
-    # What the driver sees
+    # What `Node` asks and commands
 
     @property
     def leader(self) -> int | None:
@@ -246,14 +248,14 @@ class LeaderRole(Role):
         return index
 
     def announce_stored(self, until: int) -> None:
-        """Tell all members how far the leader's disk is, until an index is committed (F8)."""
+        """Fast path: announce each own flush to all members, until an index is committed (F8)."""
         self._announced_until = until
 
     def why_not(self, configuration: Configuration) -> str:
-        """Say which voters a replication quorum of the configuration lacks; "" for none.
+        """Say why the configuration could not commit entries now; "" if it could.
 
-        Only voters that answer and have caught up count. A change cannot be taken back, and once it
-        has begun nothing is committed without that quorum.
+        It needs a replication quorum of voters that answer and have caught up. A change cannot be
+        taken back, and once it has begun nothing is committed without that quorum.
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
         since_ms = self._node.now_ms - self._node.settings.election_ms
@@ -309,8 +311,7 @@ class LeaderRole(Role):
                 self._node.see(message.promised)
                 progress.is_fenced = True
             case PreVoteReply() if self._renewal is not None:
-                self._renewal.take(sender, message)
-                return Stand() if self._renewal.is_won else None
+                return self._renewal.take(sender, message)
             case _:
                 pass
         return None
@@ -394,7 +395,7 @@ class LeaderRole(Role):
         return None
 
     def _send_own_ack(self) -> None:
-        """Tell the followers that count commits themselves how far this disk is (F7, F8)."""
+        """Announce how far this disk is to the followers that commit by themselves (F7, F8)."""
         index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
             return
@@ -403,13 +404,13 @@ class LeaderRole(Role):
         for progress in self.progress.values():
             completes = self._commits_with(progress.peer)
             if progress.flow is Flow.ENTRIES and (completes or is_awaited):
-                self._node.outbox.send(progress.peer, message)
+                self._node.send(progress.peer, message)
                 self._announced = index
                 if completes:
                     progress.told_stored = index
 
     def _commits_with(self, peer: int) -> bool:
-        """Tell whether a member counts commits, and its disk and the leader's suffice (F7)."""
+        """Tell whether a follower commits by itself once it and the leader have flushed (F7)."""
         disk = peer, self._disk_ids.get(peer, -1)
         is_enough = checks.pair_commits(self._node.membership, self._node.disk, disk)
         return is_enough and peer in self._node.counting
@@ -444,13 +445,13 @@ class LeaderRole(Role):
 
     @property
     def lately_ms(self) -> int:
-        """A member that keeps up has answered a heartbeat that was sent after this time."""
+        """The time since which a healthy member has answered at least one heartbeat."""
         node = self._node
         heartbeats = 2 + (IDLE_HEARTBEATS if node.now_ms < self._idle_ms else 1)
         return node.now_ms - heartbeats * node.settings.heartbeat_ms
 
     def forgive_pause(self) -> None:
-        """Allow one election timeout for the answers that arrived during the pause."""
+        """Keep serving for one election timeout, because this process was paused."""
         self._disk_ms = self._node.now_ms
         if self._is_quorate:
             self._grace_ms = self._node.now_ms
@@ -459,7 +460,7 @@ class LeaderRole(Role):
         """Ask the member where its log ends."""
         if peer in self.progress and self._accept_disk(self.progress[peer], disk_id):
             self.progress[peer].pause()
-            self._node.outbox.send(peer, self._heartbeat_message())
+            self._node.send(peer, self._heartbeat_message())
 
     def disconnected(self, peer: int) -> Change | None:
         """Send the member no entries until it is back."""
@@ -472,12 +473,12 @@ class LeaderRole(Role):
         if peer in self.progress and self.progress[peer].flow is Flow.SNAPSHOT:
             self.progress[peer].pause()
             # A report earlier in this batch of input may have asked for a second snapshot.
-            asked = self._node.outbox.snapshots
+            asked = self._node.effects.snapshots
             asked[:] = [each for each in asked if each.peer != peer]
 
     def leave(self) -> None:
         """Fail the reads that wait."""
-        self._node.outbox.failed.extend(self._barriers.fail())
+        self._node.effects.failed.extend(self._barriers.fail())
 
     def _judge_contact(self) -> None:
         node = self._node
@@ -485,7 +486,7 @@ class LeaderRole(Role):
         in_contact = {node.disk, *self._in_contact()}
         self._is_quorate = has_grace or checks.keeps_leading(node.membership, in_contact)
         if not self._is_quorate:
-            node.outbox.failed.extend(self._barriers.fail())
+            node.effects.failed.extend(self._barriers.fail())
 
     def _in_contact(self) -> set[Disk]:
         """Return the other disks that have answered within the election timeout."""
@@ -523,7 +524,7 @@ class LeaderRole(Role):
         message = self._heartbeat_message()
         for progress in self.progress.values():
             progress.mark(self._round)
-            self._node.outbox.send(progress.peer, message)
+            self._node.send(progress.peer, message)
 
     def _heartbeat_message(self) -> Heartbeat:
         return Heartbeat(
@@ -548,7 +549,7 @@ class LeaderRole(Role):
         if self._barriers.is_waiting:
             answered = {**self._answered, self._node.disk: self._round}
             reached = checks.read_confirmation_reaches(self._node.membership, answered)
-            self._node.outbox.confirmed.extend(self._barriers.confirm(reached))
+            self._node.effects.confirmed.extend(self._barriers.confirm(reached))
         self._replication.send()
         if self.is_resigning and self._node.now_ms >= self._resign_ms:
             self._hand_over()
@@ -573,5 +574,5 @@ class LeaderRole(Role):
             return
         if self._stored[best] >= self._log.last.index or now_ms >= self._catch_up_ms:
             self._last_asked = best
-            self._node.outbox.send(best[0], TimeoutNow(self.epoch))
+            self._node.send(best[0], TimeoutNow(self.epoch))
             self._resign_ms = now_ms + 2 * settings.heartbeat_ms

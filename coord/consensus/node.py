@@ -26,7 +26,7 @@ from coord.consensus.invariants import require
 from coord.consensus.journal import Journal
 from coord.consensus.leader import LeaderRole
 from coord.consensus.log import DiskProgress, LogEntry, LogReader
-from coord.consensus.membership import Disk, Membership
+from coord.consensus.membership import Membership
 from coord.consensus.messages import (
     Ack,
     Commit,
@@ -47,17 +47,7 @@ from coord.consensus.messages import (
     TimeoutNow,
 )
 from coord.consensus.repair import LogRepair
-from coord.consensus.role import (
-    Change,
-    Follow,
-    Lead,
-    NodeState,
-    PeerStatus,
-    Role,
-    RoleName,
-    Stand,
-    WindowCounts,
-)
+from coord.consensus.role import Change, Follow, Lead, NodeState, PeerStatus, Role, RoleName, Stand
 from coord.consensus.settings import NodeSettings, Recovered
 
 START_MS: Final = 60_000
@@ -97,17 +87,14 @@ class Node:
         self._repair = LogRepair(self._state)
         self._fast = None if self._journal.votes is None else FastPath(self._state)
         """None until this replica takes part in the fast path, which needs `F=` in the quorums."""
-        self._outbox = self._state.outbox
+        self.disk = self._state.disk
+        self.window_counts = self._state.counts
         self._applied_index = recovered.applied_index
         self.may_apply = True
         """The driver clears this while it has entries left to apply, and then gets no more."""
-        self._install: InstalledSnapshot | None = None
-        wait_ms = (
-            0 if self._votes_alone else draw(settings.heartbeat_ms // 2, settings.heartbeat_ms)
-        )
-        if self.is_untried:
-            # Doubled, because this replica dials the members that do not dial it only after a
-            # delay.
+        beat_ms = settings.heartbeat_ms
+        wait_ms = 0 if self._votes_alone else draw(beat_ms // 2, beat_ms)
+        if self.is_untried:  # doubled: it dials the members that do not dial it only after a delay
             wait_ms = 2 * self._state.draw_patience_ms()
         self._role: Role = FollowerRole(self._state, wait_ms)
 
@@ -132,11 +119,6 @@ class Node:
     def leader(self) -> int | None:
         """The leader of the promised epoch while it is heard, possibly this replica."""
         return self._role.leader
-
-    @property
-    def disk(self) -> Disk:
-        """This replica's id and disk id."""
-        return self._state.disk
 
     def counts(self, replica: int, disk_id: int) -> bool:
         """Tell whether a replica with this disk votes."""
@@ -321,7 +303,7 @@ class Node:
     @property
     def peers(self) -> tuple[PeerStatus, ...]:
         """What a leader knows of the other members; empty when this replica does not lead."""
-        return self._role.peers
+        return self._role.peers if isinstance(self._role, LeaderRole) else ()
 
     @property
     def owes(self) -> bool:
@@ -386,8 +368,7 @@ class Node:
             self._state.counting.add(peer)
         else:
             self._state.counting.discard(peer)
-        if belongs:
-            self._state.has_met_ensemble = True
+        self._state.has_met_ensemble |= belongs
         self._role.connected(peer, disk_id)
 
     def disconnected(self, peer: int) -> None:
@@ -428,7 +409,7 @@ class Node:
         """
         role = self._role
         if not isinstance(role, LeaderRole) or not role.is_established:
-            self._outbox.failed.append(token)
+            self._state.effects.failed.append(token)
         elif self._fast is None or not self._fast.delays_barrier(token):
             role.barrier(token)
 
@@ -446,7 +427,7 @@ class Node:
         """Note that the writes up to this number are durable."""
         installed = self._journal.stored(number)
         if installed is not None:
-            self._install = installed
+            self._state.effects.install = installed
             self._applied_index = max(self._applied_index, installed.index)
         if self._fast is not None:
             self._fast.voting.stored()
@@ -456,7 +437,7 @@ class Node:
         """Note that a tree from the leader has arrived completely and is flushed."""
         self._journal.confirm_votes(LogPrefix(snapshot.index, snapshot.chain))
         if not self._role.take_snapshot(snapshot):
-            self._outbox.discard.append(snapshot.name)
+            self._state.effects.discard.append(snapshot.name)
 
     def transfer_ended(self, peer: int) -> None:
         """Note that the stream for a SendSnapshot has ended, completely or not."""
@@ -483,26 +464,21 @@ class Node:
         if self._fast is not None:
             self._fast.flush()
         self._role.flush()
-        journal, outbox = self._journal, self._outbox
-        persist = journal.collect()
-        apply = self._take_committed() if self.may_apply else ()
-        if persist is None and not apply and self._install is None and outbox.is_empty:
-            return NOTHING
-        sends = outbox.sends
-        durable_sends: list[tuple[int, int, Message]] = []
-        for peer, message in outbox.durable_sends:
+        journal, state = self._journal, self._state
+        effects = state.effects
+        if (persist := journal.collect()) is not None:
+            effects.persist = (persist,)
+        if self.may_apply:
+            effects.apply = self._take_committed()
+        if waiting := state.durable_sends:
+            state.durable_sends = []
             if journal.number == journal.stored_number:
-                sends.append((peer, message))
+                effects.send += waiting
             else:
-                durable_sends.append((journal.number, peer, message))
-        effects = Effects()
-        effects.persist = () if persist is None else (persist,)
-        effects.send, effects.send_when_stored = sends, durable_sends
-        effects.install, effects.apply = self._install, apply
-        effects.confirmed, effects.failed = outbox.confirmed, outbox.failed
-        effects.snapshots, effects.discard = outbox.snapshots, outbox.discard
-        self._install = None
-        self._outbox.clear()
+                effects.send_when_stored = [(journal.number, peer, each) for peer, each in waiting]
+        if effects.is_empty:
+            return NOTHING
+        state.effects = Effects()
         return effects
 
     # Epochs and roles
@@ -514,7 +490,7 @@ class Node:
         if not checks.owns_epoch(sender, epoch) or not self._is_of_us(message.ensemble):
             return
         if epoch < self._journal.promised:
-            self._outbox.send(sender, Refusal(epoch, self._journal.promised))
+            self._state.send(sender, Refusal(epoch, self._journal.promised))
             return
         if isinstance(message, Prepare) and not self._may_be_promised(sender, message):
             return
@@ -536,7 +512,7 @@ class Node:
             granted=(is_called or not self._role.hears_leader) and not has_more,
             promised=self._journal.promised,
         )
-        self._outbox.send(sender, reply)
+        self._state.send(sender, reply)
 
     def _may_be_promised(self, sender: int, message: Prepare | PreVote) -> bool:
         """Tell whether a candidate may be answered (N4)."""
@@ -558,9 +534,8 @@ class Node:
             case Follow():
                 self._take_role(FollowerRole(state, change.wait_ms))
             case Stand():
-                self._journal.promise(
-                    epoch_above(max(self._journal.promised, state.seen_epoch), self._settings.id)
-                )
+                seen = max(self._journal.promised, state.seen_epoch)
+                self._journal.promise(epoch_above(seen, self._settings.id))
                 self._take_role(CandidateRole(state))
             case Lead():
                 self._take_role(LeaderRole(state, change))
@@ -610,11 +585,6 @@ class Node:
     def offer(self, payload: bytes) -> None:
         """Offer a batch of operations to all voters. It may get lost, or enter the log twice."""
         self._fast_path().voting.offer(payload)
-
-    @property
-    def window_counts(self) -> WindowCounts:
-        """How entries were committed, in windows and outside."""
-        return self._state.counts
 
     def newest_votes(self, count: int) -> tuple[tuple[int, int], ...]:
         """Return index and chain of the first votes beyond the end of the log."""

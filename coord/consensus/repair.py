@@ -81,7 +81,7 @@ class LogRepair:
         entries: Sequence[LogEntry] = journal.voted[: until.index - last]
         if before.index < last:
             entries = journal.log.entries(before.index + 1, min(until.index, last), bytes_max)
-        node.outbox.send(sender, FoundEntries(before, tuple(entries)))
+        node.send(sender, FoundEntries(before, tuple(entries)))
 
     def _take(self, sender: int, message: FoundEntries) -> None:
         """Restore the entries once they reach the position where the log ended (M3)."""
@@ -102,4 +102,4 @@ class LogRepair:
         node, owed = self._node, self._node.journal.owed
         if owed is not None:
             until = LogPrefix(owed.index, owed.chain)
-            node.outbox.send(peer, Lost(node.membership.ensemble, history.tip, until))
+            node.send(peer, Lost(node.membership.ensemble, history.tip, until))

@@ -184,7 +184,7 @@ class Replication:
             if progress.next not in batches:
                 batches[progress.next] = self._make_batch(progress.next, last)
             message, reached, size = batches[progress.next]
-            self._node.outbox.send(progress.peer, message)
+            self._node.send(progress.peer, message)
             progress.sent(reached, size)
             progress.told_commit = self._journal.commit_index
 
@@ -209,9 +209,9 @@ class Replication:
                 # otherwise the follower counts the commit itself (F7)
                 if progress.told_stored < index:
                     message = message or Commit(self._epoch, index)
-                    self._node.outbox.send(progress.peer, message)
+                    self._node.send(progress.peer, message)
                 progress.told_commit = index
 
     def _send_snapshot(self, progress: Progress) -> None:
         progress.await_snapshot()
-        self._node.outbox.snapshots.append(SendSnapshot(progress.peer, self._epoch))
+        self._node.effects.snapshots.append(SendSnapshot(progress.peer, self._epoch))

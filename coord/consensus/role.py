@@ -1,6 +1,6 @@
-"""What the three roles share: the replica's state, the outbox, and the interface of a role.
+"""What the three roles share: the replica's state, and the interface of a role.
 
-A role gets the messages of its own epoch, changes the journal and fills the outbox. It ends by
+A role gets the messages of its own epoch, changes the journal and adds to the effects. It ends by
 returning a `Change`, and `Node` then makes the next role.
 """
 
@@ -8,54 +8,13 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import ClassVar
 
-from coord.consensus.effects import InstalledSnapshot, SendSnapshot
+from coord.consensus.effects import Effects, InstalledSnapshot
 from coord.consensus.journal import Journal
 from coord.consensus.log import LogEntry
 from coord.consensus.membership import Disk, Membership
 from coord.consensus.messages import Message, Promise
 from coord.consensus.settings import NodeSettings
 from coord.frozen import frozen
-
-
-class NodeOutbox:
-    """The roles' output for one batch of input. `Effects` describes the fields."""
-
-    def __init__(self) -> None:
-        self.sends: list[tuple[int, Message]] = []
-        self.durable_sends: list[tuple[int, Message]] = []
-        self.snapshots: list[SendSnapshot] = []
-        self.confirmed: list[tuple[int, int]] = []
-        self.failed: list[int] = []
-        self.discard: list[str] = []
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there is nothing to do."""
-        return not (
-            self.sends
-            or self.durable_sends
-            or self.confirmed
-            or self.failed
-            or self.snapshots
-            or self.discard
-        )
-
-    def clear(self) -> None:
-        """Begin the next batch."""
-        self.sends = []
-        self.durable_sends = []
-        self.snapshots = []
-        self.confirmed = []
-        self.failed = []
-        self.discard = []
-
-    def send(self, peer: int, message: Message) -> None:
-        """Send at once. The message must not depend on writes that are not durable."""
-        self.sends.append((peer, message))
-
-    def send_when_durable(self, peer: int, message: Message) -> None:
-        """Send once all changes of the journal so far are durable."""
-        self.durable_sends.append((peer, message))
 
 
 class RoleName(Enum):
@@ -150,30 +109,26 @@ class NodeState:
     ) -> None:
         self.settings = settings
         self.journal = journal
-        self.outbox = NodeOutbox()
+        self.disk: Disk = settings.id, settings.disk_id
+        self.effects = Effects()
+        """The work that the driver takes next."""
+        self.durable_sends: list[tuple[int, Message]] = []
         self.counts = WindowCounts()
         self.draw = draw
         self.now_ms = now_ms
         self.seen_epoch = 0
         self.abstains = False
-        """See `Node.abstain`."""
         self.counting: set[int] = set()
         """The peers that count commits themselves when they follow (F7)."""
         self.has_met_ensemble = False
         """Whether any peer since the start had the data of an ensemble."""
         self.handed_over = 0
-        """See `Node.handed_over`."""
         self.asked_to_stand: dict[int, int] = {}
         """The peers that this replica asked to stand, each with this replica's current epoch then.
         A peer that has not led since may be unable to: perhaps only an uncommitted change names
         it."""
         known = journal.configurations
         self._membership = Membership(known.in_force, settings, known.leaving)
-
-    @property
-    def disk(self) -> Disk:
-        """This replica's id and disk id."""
-        return self.settings.id, self.settings.disk_id
 
     @property
     def membership(self) -> Membership:
@@ -190,6 +145,14 @@ class NodeState:
         if membership.is_founding and not membership.other_voters and self.has_met_ensemble:
             return False
         return membership.may_stand and not self.abstains and self.journal.owed is None
+
+    def send(self, peer: int, message: Message) -> None:
+        """Send at once. The message must not depend on writes that are not durable."""
+        self.effects.send.append((peer, message))
+
+    def send_when_durable(self, peer: int, message: Message) -> None:
+        """Send once all changes of the journal so far are durable."""
+        self.durable_sends.append((peer, message))
 
     def see(self, epoch: int) -> None:
         """Remember an epoch that this replica's next own epoch must exceed."""
@@ -232,11 +195,6 @@ class Role:
         """Whether a live leader has committed more than this replica knows."""
         return False
 
-    @property
-    def peers(self) -> tuple[PeerStatus, ...]:
-        """What a leader knows of the other members."""
-        return ()
-
     def receive(self, sender: int, message: Message) -> Change | None:  # noqa: ARG002
         """Handle a message of this epoch."""
         return None
@@ -264,7 +222,7 @@ class Role:
         return False
 
     def flush(self) -> None:
-        """Fill the outbox at the end of a batch of input."""
+        """Send what is due at the end of a batch of input."""
 
     def leave(self) -> None:
         """End this role."""

@@ -65,7 +65,7 @@ def test_it_leads_with_the_best_history_among_those_of_a_quorum(promises, fetche
     candidate, core = standing()
     *before, last = [candidate.receive(each[0], promise(*each)) for each in promises]
     assert before == [None] * len(before)
-    assert [peer for peer, sent in core.outbox.sends if isinstance(sent, Fetch)] == fetched_from
+    assert [peer for peer, sent in core.effects.send if isinstance(sent, Fetch)] == fetched_from
     assert last is None if fetched_from else isinstance(last, Lead)
 
 
@@ -90,7 +90,7 @@ def test_it_lets_the_best_stand_that_has_trimmed_what_is_lacking(base):
     candidate.receive(2, promise(2, make_epoch(4, 2), 50))
     candidate.receive(3, promise(3, HELD, 9))
     assert isinstance(candidate.receive(2, History(OWN, LogPrefix(base, 5), 50, ())), Follow)
-    assert (2, TimeoutNow(OWN)) in core.outbox.sends
+    assert (2, TimeoutNow(OWN)) in core.effects.send
 
 
 def test_who_was_let_stand_in_vain_is_passed_over():
@@ -103,7 +103,7 @@ def test_who_was_let_stand_in_vain_is_passed_over():
         assert isinstance(candidate.receive(2, trimmed), Follow)
         candidate = CandidateRole(core)
         candidate.stored()
-    assert [to for to, m in core.outbox.sends if m == TimeoutNow(OWN)] == [2, 3]
+    assert [to for to, m in core.effects.send if m == TimeoutNow(OWN)] == [2, 3]
 
 
 def test_what_is_mended_meanwhile_is_fetched():
@@ -112,9 +112,9 @@ def test_what_is_mended_meanwhile_is_fetched():
     assert candidate.receive(3, promise(3, HELD, 8, owed=12)) is None
     core.now_ms += core.settings.heartbeat_ms
     candidate.tick()
-    assert (3, Prepare(7, OWN, 101)) in core.outbox.sends
+    assert (3, Prepare(7, OWN, 101)) in core.effects.send
     assert candidate.receive(3, promise(3, HELD, 12)) is None
-    assert [peer for peer, m in core.outbox.sends if isinstance(m, Fetch)] == [3]
+    assert [peer for peer, m in core.effects.send if isinstance(m, Fetch)] == [3]
 
 
 def test_a_better_history_is_fetched_from_the_candidates_own_log_on():
@@ -124,7 +124,7 @@ def test_a_better_history_is_fetched_from_the_candidates_own_log_on():
     entry = make_entry(core.journal.log.last, HELD, EntryKind.EMPTY, b"")
     own = core.journal.log.end
     assert candidate.receive(2, History(OWN, own, 11, (entry,))) is None
-    assert core.outbox.sends == [(2, Fetch(OWN, (own,))), (4, Fetch(OWN, (own,)))]
+    assert core.effects.send == [(2, Fetch(OWN, (own,))), (4, Fetch(OWN, (own,)))]
 
 
 def test_it_gives_up_when_the_voter_with_the_best_history_is_gone():

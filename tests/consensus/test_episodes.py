@@ -24,7 +24,7 @@ MAY_DIFFER = {
     **because("a clock", "_contact_ms _resign_ms _catch_up_ms _grace_ms _asked_ms"),
     **because("drawn for each pre-vote", "_patience_ms _retry_ms"),
     **because("a counter", "number stored_number counts _round _answered answered_round"),
-    **because("a counter", "_started_round _marked_round"),
+    **because("a counter", "_started_round _marked_round window_counts"),
     **because("an index", "_applied_index commit_index durable_index _written_index last reach"),
     **because("an index", "_announced _leader_commit _stored _marked_index _tail_first"),
     **because("an index", "Progress.next Progress.stored gathered told_commit told_stored"),

@@ -103,7 +103,7 @@ class ExploredReplica(NodeDriver):
             disk_id = self._birth_of(voter)
             node.receive(voter, PreVoteReply(nonce=1, disk_id=disk_id, granted=True, promised=seen))
         require(node.role is RoleName.CANDIDATE, "a pre-vote that is won makes a candidate")
-        node._state.outbox.sends.clear()
+        node._state.effects.send.clear()
         self._perform()
 
     def propose(self, payload: bytes) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import Configuration
 from coord.consensus.configuration_log import ConfigurationLog
-from coord.consensus.effects import PendingPersist, Persist
+from coord.consensus.effects import Effects, PendingPersist, Persist
 from coord.consensus.entry_log import EntryLog
 from coord.consensus.fast_leader import WindowKeeper
 from coord.consensus.fast_path import FastPath
@@ -29,7 +29,7 @@ from coord.consensus.membership import Membership
 from coord.consensus.messages import MESSAGES, LogPrefix
 from coord.consensus.node import Node
 from coord.consensus.replication import Flow, Progress, Replication
-from coord.consensus.role import NodeOutbox, NodeState
+from coord.consensus.role import NodeState
 from coord.consensus.settings import Limits, NodeSettings
 from tests.exploration.bounds import Bounds
 from tests.exploration.replica import ExploredReplica
@@ -71,7 +71,7 @@ _RECORDS = (
     Persist, PendingPersist, Flow, Bounds, *MESSAGES.values(),
 )  # fmt: skip
 """What never changes."""
-_HUBS = (Node, NodeState, Journal, EntryLog, NodeOutbox, SimulatedDisk, Replication)
+_HUBS = (Node, NodeState, Journal, EntryLog, Effects, SimulatedDisk, Replication)
 """What a replica has one of, and many refer to; a Replication holds nothing but its Leader's."""
 _PARTS = (
     FollowerRole, CandidateRole, LeaderRole,
@@ -106,7 +106,7 @@ def stencil(replica: ExploredReplica) -> bytes:
 def key_of(replica: ExploredReplica) -> bytes:
     """Return the same bytes for all equal replicas."""
     core = replica.node._state
-    hubs = (replica, replica.node, core, core.journal, core.journal.log, core.outbox, replica.disk)
+    hubs = (replica, replica.node, core, core.journal, core.journal.log, core.effects, replica.disk)
     return _pickled([list(vars(hub).values()) for hub in hubs], _TABLE_OF_KEYS, fast=True)
 
 

@@ -39,7 +39,7 @@ IS_OLD = "if message.epoch != node.journal.promised or not voting.has_epoch:"
 ANSWERED = f"""{IS_OLD}
         if isinstance(message, CloseWindow) and node.journal.current_epoch > message.epoch:
             none = FinalWord(message.epoch, message.window, node.disk[1], (), are_all=True)
-            node.outbox.send(sender, none)"""
+            node.send(sender, none)"""
 
 
 class WindowFault:

@@ -22,7 +22,6 @@ def election_quorum_one_short(patch: pytest.MonkeyPatch) -> None:
         return any(elects({*replicas, voter}) for voter in membership.voters)
 
     patch.setattr(checks, "promise_suffices", suffices)
-    patch.setattr(checks, "pre_vote_suffices", suffices)
 
 
 def _one_short(membership: Membership, stored: Mapping[Disk, int]) -> int:
