@@ -9,6 +9,7 @@ import secrets
 import signal
 import socket
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import cache, partial
@@ -57,7 +58,8 @@ from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
-from coord.tasks.chores import Chores
+from coord.tasks.chores import Chore, Chores
+from coord.tasks.client_connections import ClientSocket
 from coord.tasks.faults import FAILED_ANSWER, Complaints, Containment
 from coord.tasks.hand_over import HandOver
 from coord.tasks.listeners import Listeners
@@ -83,12 +85,14 @@ LOG = logging.getLogger(__name__)
 AUDIT_LOG = logging.getLogger("coord.audit")
 AUDIT_LOG.setLevel(logging.INFO)  # whatever --log-level says
 E = TypeVar("E", bound=Exception)
+Task = Callable[[], Awaitable[None]]
 STARTS_SINCE = 1 << 16
 """More than may have followed the start that shows first: a log is applied from its beginning."""
 GARBAGE_OBJECTS = 50_000
 """New objects before the collector looks at the young ones: little here is cyclic."""
 LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
 """What is imported only at its first use: by then an upgrade may have replaced its files."""
+EVENTS_KEPT = 100
 RELOADS_MAX = 3
 """Without an end of the process: one that needs more has a fault that no other state mends."""
 
@@ -141,8 +145,10 @@ class Server:
             self.replica.disk_reserve,
         )
         self._open_files = OpenFiles(storage, self._is_spare, self.tell)
+        self._events: deque[tuple[int, Line]] = deque(maxlen=EVENTS_KEPT)
+        """The newest lines about the ensemble and their times, for the console."""
         self._reporter = Reporter(
-            self.replica, config, service_manager, self.tell, lambda: self.loop.is_writing
+            self.replica, config, service_manager, self._tell_event, lambda: self.loop.is_writing
         )
 
     # ------------------------------------------------------------------------ Driver of the replica
@@ -200,13 +206,18 @@ class Server:
         """Write a line to the log, as this replica's."""
         _tell(self.config.id, line)
 
+    def _tell_event(self, line: Line) -> None:
+        self._events.append((self.wall_ms(), line))
+        self.tell(line)
+
     # ------------------------------------------------------------------------------ its tasks
 
     async def run(self, signals: AsyncIterator[int]) -> None:
         """Serve until a signal comes; raises StartError, StopError."""
         try:
             listeners = self._listeners()
-            admin = [*self._admin(listeners), *self._metrics()]
+            admin, console_chores = self._admin(listeners)
+            admin += self._metrics()
         except (CredentialError, ListenError) as error:
             raise StartError(str(error)) from None
         for line in self._storage.warnings:
@@ -220,7 +231,7 @@ class Server:
                 nursery.start_soon(self._reporter.keep_looking_at_certificates)
                 for task in admin:
                     nursery.start_soon(task)
-                await self.loop.run(self._started, self._chores(listeners))
+                await self.loop.run(self._started, self._chores(listeners, console_chores))
                 nursery.cancel_scope.cancel()
         except* (DamagedTree, StateDiffersError, OvertakenError) as group:
             self._prepare_anew(_first(group))
@@ -247,7 +258,7 @@ class Server:
         for writer in self._writers:
             writer.run(lambda: None)
 
-    def _chores(self, listeners: Listeners) -> Chores:
+    def _chores(self, listeners: Listeners, further: tuple[Chore, ...]) -> Chores:
         return Chores(
             listeners.follow_members,
             self._disk_space.look,
@@ -257,6 +268,7 @@ class Server:
             self.backups.look,
             LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone).look,
             self._reporter.report,
+            *further,
         )
 
     def _is_spare(self) -> bool:
@@ -281,6 +293,7 @@ class Server:
 
     def _started(self) -> None:
         self._say_started()
+        self._events.append((self.wall_ms(), Line(Level.INFO, "this replica has started")))
         for line in doubts(self.config.data_dir, os.environ):
             self.warn(line)
         self._load_rest()
@@ -333,39 +346,43 @@ class Server:
         made.open()
         return made
 
-    def _admin(self, listeners: Listeners) -> list[Callable[[], Awaitable[None]]]:
-        """What answers at the admin address; imported only where there is one."""
-        address = self.config.admin_address
-        if address is None:
-            return []
+    def _admin(self, listeners: Listeners) -> tuple[list[Task], tuple[Chore, ...]]:
+        """Return the task and the chores for the admin address; imported only if there is one."""
+        config = self.config
+        if config.admin_address is None:
+            return [], ()
         try:
             from coord.console.pages import Console
             from coord.status.admin_pages import AdminRequest, Page, page
-            from coord.tasks.admin import Admin, Steps
+            from coord.tasks.admin import Admin
+            from coord.tasks.console_site import AdminSite, editing_rules
             from coord.tasks.neighbours import Neighbours
         except ImportError as error:
             raise StartError(f"admin_address needs what is not installed: {error}") from None
-        sockets = listen("admin_address", address)
+        sockets = listen("admin_address", config.admin_address)
         neighbours = Neighbours(self.replica, listeners.client_context)
-        console = Console(self.replica, self._status, neighbours.look, _console_file, _chance)
+        console = Console(
+            self.replica,
+            self._status,
+            neighbours.answers,
+            _console_file,
+            _chance,
+            clocks=self,
+            rules=editing_rules(config),
+            events=self._events,
+        )
 
-        def answer_get(request: AdminRequest) -> Page | Steps:
-            found = console.page(request)
-            if found is None:
-                if not request.is_probe:
-                    self.replica.reset_counts(request.path.removeprefix("/commands/"))
-                found = page(request.path, self._status())
-            return found
+        def other_page(request: AdminRequest) -> Page:
+            if not request.is_probe:
+                self.replica.reset_counts(request.path.removeprefix("/commands/"))
+            return page(request.path, self._status())
 
-        async def keep_asking() -> None:
-            while True:
-                with self._containment:
-                    await neighbours.keep_asking()
-                await trio.sleep(1)
+        admit = partial(ClientSocket, self._poller, self.replica.clients)
+        site = AdminSite(config, console, neighbours, admit, other_page)
+        admin = Admin(sockets, site.answer, self.complain, takes_posts=bool(config.console_editors))
+        return [admin.serve], console.chores
 
-        return [Admin(sockets, answer_get, self.complain).serve, keep_asking]
-
-    def _metrics(self) -> list[Callable[[], Awaitable[None]]]:
+    def _metrics(self) -> list[Task]:
         """What answers at the address for metrics alone."""
         address = self.config.metrics_address
         if address is None:

@@ -1,4 +1,4 @@
-"""The console: one page for people at the admin address, and what it asks for.
+"""The console: a page for people at the admin address, and the answers that the page fetches.
 
-Nothing here writes. What is asked for is bounded, and answered at once.
+Every answer is bounded. This package decides; `coord.tasks.console_site` does the I/O.
 """

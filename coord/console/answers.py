@@ -1,16 +1,20 @@
-"""How the console answers: at once, step by step, or not."""
+"""What all answers of the console share: steps, refusals, and the form of ids."""
 
 from collections.abc import Generator
 from typing import Any
 
 Steps = Generator[None, None, dict[str, Any]]
-"""An answer that takes a while: it stops after a millisecond or two, so that clients are served
-meanwhile."""
+"""A long answer. It yields every 1 to 2 ms, so that the replica serves its clients meanwhile."""
 
 
 class NotShownError(Exception):
-    """What is asked for is not to be had; an HTTP status, and why."""
+    """The console refuses a request, with an HTTP status and a reason."""
 
     def __init__(self, status: int, why: str) -> None:
         super().__init__(why)
         self.status = status
+
+
+def in_hex(number: int) -> str:
+    """Write a zxid or a session id, which are too long for a number of JavaScript."""
+    return f"0x{number & (1 << 64) - 1:x}"

@@ -1,6 +1,7 @@
-// The page: its views, and when they are drawn. Nothing is asked for while nobody looks.
+// The page's frame: it draws the chosen view, and marks answers that are old. A hidden page asks nothing.
 
-import { RefusedError, SilenceError, el, heard, identify, reader, show } from "/console/drawing.js";
+import { RefusedError, SilenceError, duration, el, heard, sentence, show, signIn, time, user } from "/console/drawing.js";
+import { rights } from "/console/editor.js";
 import * as ensemble from "/console/ensemble.js";
 import * as locks from "/console/locks.js";
 import * as sessions from "/console/sessions.js";
@@ -9,20 +10,19 @@ import * as tree from "/console/tree.js";
 
 const VIEWS = { ensemble, tree, locks, sessions, simulator };
 const RETRY_MS = 2000;
+const OLD_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
 
 const main = document.querySelector("main");
-const nav = document.querySelector("nav");
-const state = document.querySelector("#state");
-const silence = el("p", { class: "verdict bad", hidden: true },
-  "This replica does not answer: anything below is old. Other replicas may have this page, too.");
+const old = el("p", { id: "old", role: "alert", hidden: true });
+const last = { replica: 0, serving: true, drawnAt: 0, isMissed: false };
 let timer = 0;
 let shown = "";
 let root = null;
 
-// The part of the address behind "#": a view, and what it shows, as in "#tree/a/path".
+// Split the address behind "#" into a view and its argument, as in "#tree/a/path".
 const place = () => {
   const [, name, rest] = /^#?([a-z]*)(.*)$/s.exec(location.hash);
-  return name in VIEWS ? { name, rest } : { name: "ensemble", rest: "" };
+  return Object.hasOwn(VIEWS, name) ? { name, rest } : { name: "ensemble", rest: "" };
 };
 
 async function draw() {
@@ -32,62 +32,79 @@ async function draw() {
   const view = VIEWS[name];
   if (shown !== name) {
     shown = name;
+    last.drawnAt = 0;
     document.title = `coord: ${view.title}`;
-    root = el("div", { class: `view ${name}` }); // an answer that comes late draws on the old one
-    main.replaceChildren(silence, root);
+    root = el("div", { class: `view ${name}` }); // a late answer draws on the previous element
+    main.replaceChildren(old, root);
   }
-  show(nav, Object.entries(VIEWS).map(([each, { title }]) =>
+  show(document.querySelector("nav"), Object.entries(VIEWS).map(([each, { title }]) =>
     el("a", { href: `#${each}`, "aria-current": each === name ? "page" : null }, title)));
+  const target = root;
   let waitMs = view.everyMs;
+  markAge();
   try {
-    await view.draw(root, rest, draw);
+    await view.draw(target, rest, draw);
+    if (target === root) last.drawnAt = Date.now();
   } catch (error) {
     waitMs = RETRY_MS;
-    complain(error.message);
-    if (!(error instanceof RefusedError || error instanceof SilenceError)) console.error(error);
+    if (error instanceof RefusedError && !last.isMissed) {
+      show(target, el("p", { class: "card bad" }, sentence(error.message)));
+      last.drawnAt = 0;
+    } else if (!(error instanceof RefusedError || error instanceof SilenceError)) console.error(error);
   }
-  if (waitMs && place().name === name) {
+  markAge();
+  if (waitMs && target === root) {
     clearTimeout(timer);
     timer = setTimeout(draw, waitMs);
   }
 }
 
-// Who reads: what an ACL protects takes a user.
-function drawReader() {
-  const read = (user, password) => {
-    identify(user, password);
-    drawReader();
-    draw();
-  };
-  const form = () => el("form", { onsubmit: (event) => {
-    event.preventDefault();
-    read(event.target.elements.user.value, event.target.elements.password.value);
-  } },
-    el("input", { name: "user", placeholder: "User", "aria-label": "User", autocomplete: "username", required: true }),
-    el("input", { name: "password", type: "password", placeholder: "Password", "aria-label": "Password", autocomplete: "current-password" }),
-    el("button", {}, "Read"));
-  document.querySelector("#reader").replaceChildren(reader.name
-    ? el("button", { onclick: () => read("", "") }, `Forget ${reader.name}`)
-    : el("details", {}, el("summary", {}, "Read as a user"), form()));
+// Say when the page may no longer be true: its replica is silent, or has no leader.
+function markAge() {
+  const { everyMs } = VIEWS[shown] ?? {};
+  const ageMs = Date.now() - last.drawnAt;
+  const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && ageMs > everyMs + OLD_AFTER_MS);
+  const name = last.replica ? `Replica ${last.replica}` : "This replica";
+  const state = document.querySelector("#state");
+  state.className = isSilent || !last.serving ? "bad" : "";
+  show(state, isSilent ? "no answer" : last.replica && `replica ${last.replica} ${last.serving ? "serves" : "has no leader"}`);
+  old.hidden = !everyMs || (!isSilent && last.serving);
+  old.className = isSilent ? "warning bad" : "warning";
+  show(old, isSilent
+    ? [`${name} does not answer. `, last.drawnAt && ["This page is from ", time(last.drawnAt, true), `, ${duration(ageMs)} ago. `],
+      "Try the console of another replica."]
+    : `${name} has no leader, so its znodes, locks and sessions may be old.`);
 }
 
-heard.tell = ({ replica, serving }) => {
-  silence.hidden = true;
-  state.className = serving ? "" : "bad";
-  show(state, `replica ${replica} ${serving ? "serves" : "serves nobody"}`);
+function drawUser() {
+  const become = (name, password) => {
+    signIn(name, password);
+    drawUser();
+    draw();
+  };
+  const submit = (event) => {
+    event.preventDefault();
+    become(event.target.elements.user.value, event.target.elements.password.value);
+  };
+  show(document.querySelector("#user"), user.name
+    ? el("button", { onclick: () => become("", "") }, `Sign out ${user.name}`)
+    : el("details", {}, el("summary", {}, "Sign in"), el("form", { onsubmit: submit },
+      el("input", { name: "user", placeholder: "User", "aria-label": "User", autocomplete: "username", required: true }),
+      el("input", { name: "password", type: "password", placeholder: "Password", "aria-label": "Password", autocomplete: "current-password" }),
+      el("button", { class: "primary" }, "Sign in"))));
+}
+
+heard.tell = ({ replica, serving, has_editors, may_edit, has_history }) => {
+  Object.assign(last, { replica, serving, isMissed: false });
+  Object.assign(rights, { has_editors, may_edit, has_history });
 };
 
 heard.miss = () => {
-  silence.hidden = false;
-  complain("no answer");
+  last.isMissed = true;
 };
 
-function complain(text) {
-  state.className = "bad";
-  show(state, text);
-}
-
-drawReader();
+drawUser();
 addEventListener("hashchange", draw);
 document.addEventListener("visibilitychange", draw);
+setInterval(markAge, 1000);
 draw();

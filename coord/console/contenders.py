@@ -1,128 +1,206 @@
-"""Who holds locks and leads elections, and who waits: by the names that recipes give their znodes.
+"""Finds locks, elections and semaphores in the tree, by the names that recipes give their znodes.
 
-coord's own client, kazoo, Curator and go-zookeeper all queue up as ephemeral, numbered znodes below
-one path. Those of coord have aliases beside them for the other libraries; each counts once here.
+`coord.client.recipes.layouts` describes those names. A contender of coord's client has aliases for
+the other libraries, and counts once here.
 """
 
 import re
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
-from coord.console.answers import Steps
-from coord.console.sessions import NAMES_AT_ONCE, first_ephemerals
-from coord.console.tree import VisibleTree
+import attrs
+
+from coord.console.tree import first_names
 from coord.state import record as znode
-from coord.state.paths import child_of
-from coord.status.status import Status
+from coord.state.paths import ROOT, child_of
+from coord.state.store import Store
 
-QUEUES_MAX: Final = 50
-CONTENDERS_MAX: Final = 20
-"""Of each queue that are described; the others are counted."""
-HOLDER_BYTES_MAX: Final = 200
-"""Of what a contender says of itself."""
-
-_OURS: Final = re.compile("([0-9a-f]{32}-[0-9a-f]{16})(-|-read-|-upgrade-)([0-9]{10,})")
-_ALIAS: Final = re.compile("([0-9a-f]{32}-[0-9a-f]{16})-?(__|lock|latch)")
-_FOREIGN: Final = re.compile(
-    "(.*?)(up__lock__|up-__WRIT__|__lock__|__WRIT__|__rlock__|__READ__|lock-|latch-|lease-)"
-    "([0-9]{10,})"
+_OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
+_OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,})" % _OURS)
+_FOREIGN_NAME: Final = re.compile(
+    rb"(?!%b)(.*?)(-up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-|lease-)"
+    rb"(\d{10,})" % _OURS
 )
-_READS: Final = frozenset({"-read-", "__rlock__", "__READ__"})
+_LIBRARIES: Final = {
+    "coord": re.compile(_OURS),
+    "kazoo": re.compile(rb"[0-9a-f]{32}"),
+    "Curator": re.compile(rb"_c_[0-9a-f-]{36}-"),
+    "go-zookeeper": re.compile(rb"_c_[0-9a-f]{32}-"),
+}
+"""By what precedes the tag in a name."""
+_READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
+_UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
+_SHARED: Final = re.compile(rb"__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-")
+_TERM: Final = re.compile(rb"term-[0-9a-f]{32}")
+CURATORS_DOOR: Final = b"/locks"
 
-Contender = tuple[int, str, str, str]
-"""Its number, its name, its tag, and the library that made it."""
+is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
 
 
-def contender(name: str) -> Contender | None:
-    """Return what the name of a znode tells; None: it is none, or an alias of one."""
-    if found := _OURS.fullmatch(name):
-        return int(found[3]), name, found[2], "coord"
-    if _ALIAS.match(name):
-        return None
-    if found := _FOREIGN.fullmatch(name):
-        is_curators = name.startswith("_c_")
-        library = (
-            ("Curator" if "-" in found[1][:-1] else "go-zookeeper") if is_curators else "kazoo"
-        )
-        return int(found[3]), name, found[2], library
+class QueuedZnode(NamedTuple):
+    """A contender or a permit, as its name describes it."""
+
+    number: int
+    name: bytes
+    tag: bytes
+    marker: bytes
+
+    @property
+    def library(self) -> str:
+        """The library whose layout the name has; "" for an unknown one."""
+        return next((name for name, form in _LIBRARIES.items() if form.fullmatch(self.marker)), "")
+
+    @property
+    def reads(self) -> bool:
+        """Whether it shares the lock with other readers."""
+        return self.tag in _READS
+
+
+class Departure(NamedTuple):
+    """A contender that has left its queue."""
+
+    number: int
+    reads: bool
+    zxid: int
+    time_ms: int
+
+
+class Holder(NamedTuple):
+    """A contender that holds, or a permit."""
+
+    znode: QueuedZnode
+    cause: Departure | None = None
+    """The known departure that let it in."""
+
+
+@attrs.frozen
+class RecipeQueue:
+    """The holders and waiters of one lock, election, semaphore or lease."""
+
+    path: bytes
+    what: str
+    holders: list[Holder]
+    waiters: list[QueuedZnode]
+    holders_at: bytes
+    waiters_at: bytes
+    """The parents of their znodes."""
+    is_complete: bool
+    """False: there are too many children to list, so the order is unknown."""
+
+
+def contender(name: bytes) -> QueuedZnode | None:
+    """Parse a znode's name; None for an alias, and for any znode that is no contender."""
+    found = _OUR_NAME.fullmatch(name) or _FOREIGN_NAME.fullmatch(name)
+    return QueuedZnode(int(found[3]), name, found[2], found[1]) if found else None
+
+
+def semaphore_of(store: Store, parent: bytes) -> tuple[bytes, bytes, bytes] | None:
+    """Return path, door and permits' parent of the semaphore to which a parent belongs, if any.
+
+    The door is the lock in which clients wait for a permit.
+    """
+    if parent.endswith(b"-__lock__"):
+        return (path := parent.removesuffix(b"-__lock__")), parent, path
+    if store.get(parent + b"-__lock__") is not None:
+        return parent, parent + b"-__lock__", parent
+    path, _, name = parent.rpartition(b"/")
+    if name in (b"door", b"permits") and limit_of(store.get(path or ROOT)) is not None:
+        return path or ROOT, path + b"/door", path + b"/permits"
+    if name in (b"locks", b"leases"):
+        permits = map(contender, first_names(store, path + b"/leases", 1)[0])
+        if any(each and each.tag == b"lease-" for each in permits):
+            return path or ROOT, path + CURATORS_DOOR, path + b"/leases"
     return None
 
 
-def queues(status: Status, tree: VisibleTree) -> Steps:
-    """Describe the queues that can be found among the first ephemeral znodes."""
-    names: dict[str, list[str]] = {}
-    found: dict[str, list[Contender]] = {}
-    listed = 0
-    for _session, paths in first_ephemerals(status):
-        for path in paths:
-            parent, _, name = path.rpartition("/")
-            names.setdefault(parent or "/", []).append(name)
-            if stands := contender(name):
-                found.setdefault(parent or "/", []).append(stands)
-            listed += 1
-            if listed % NAMES_AT_ONCE == 0:
-                yield
-    clients = {each.session_id: each.address for each in status.connections}
-    described = []
-    for path in sorted(found)[:QUEUES_MAX]:
-        described.append(_queue(path, sorted(found[path]), names[path], tree, clients))
-        yield
-    return {
-        "queues": described,
-        "more": max(0, len(found) - QUEUES_MAX),
-        "is_cut_off": listed < status.ephemeral_count,
-    }
+def limit_of(record: bytes | None) -> int | None:
+    """Return the limit that a semaphore's znode stores."""
+    data = b"" if record is None else znode.data_of(record, 18).strip()
+    return int(data) if data.isdigit() else None
 
 
-def _queue(
-    path: str,
-    contenders: list[Contender],
-    names: Iterable[str],
-    tree: VisibleTree,
-    clients: dict[int, str],
-) -> dict[str, Any]:
-    tags = {tag for _, _, tag, _ in contenders}
-    is_semaphore = "lease-" in tags or path.endswith("/permits")
-    what = "semaphore" if is_semaphore else "lock"
-    if "latch-" in tags or any("-latch-" in name for name in names):
-        what = "election"
-    elif tags & _READS:
-        what = "read/write lock"
-    holders = len(contenders) if is_semaphore else _holders(contenders)
-    return {
-        "path": path,
-        "what": what,
-        "holders": holders,
-        "count": len(contenders),
-        "contenders": [
-            _described(path, each, tree, clients) for each in contenders[:CONTENDERS_MAX]
-        ],
-    }
+def queue_at(
+    store: Store, parent: bytes, departures: Mapping[bytes, Sequence[Departure]]
+) -> RecipeQueue:
+    """Read the queue that has znodes below a parent; `departures` are by parent, oldest first."""
+    if semaphore := semaphore_of(store, parent):
+        return _semaphore(store, *semaphore, departures.get(semaphore[1], ()))
+    names, is_complete = first_names(store, parent)
+    queued = _sorted(names)
+    if terms := [Holder(QueuedZnode(0, name, b"", b"")) for name in names if _TERM.fullmatch(name)]:
+        return RecipeQueue(parent, "lease", terms, queued, parent, parent, is_complete)
+    count = _holder_count(queued)
+    left = departures.get(parent, ())
+    holders = [Holder(each, _last_blocker(each, left)) for each in queued[:count]]
+    what = _kind(names, queued)
+    return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete)
 
 
-def _holders(contenders: list[Contender]) -> int:
-    """How many are in: the first, or all who read before the first who does not."""
-    readers = 0
-    for _, _, tag, _ in contenders:
-        if tag not in _READS:
-            break
-        readers += 1
-    return readers or 1
+def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:
+    return sorted(filter(None, map(contender, names)))
 
 
-def _described(
-    path: str, each: Contender, tree: VisibleTree, clients: dict[int, str]
-) -> dict[str, Any]:
-    """What the znode tells is for those who may read it."""
-    number, name, tag, library = each
-    record = tree.store.get(child_of(path.encode(), name.encode()))
-    told: dict[str, Any] = {}
-    if record is not None and tree.may_read(record):
-        owner = znode.owner_of(record)
-        told = {
-            "session": f"0x{owner & (1 << 64) - 1:x}",
-            "client": clients.get(owner, ""),
-            "since": znode.stat_of(record).ctime,
-            "says": znode.data_of(record)[:HOLDER_BYTES_MAX].decode(errors="replace"),
-        }
-    return {"number": number, "name": name, "reads": tag in _READS, "library": library, **told}
+def _kind(names: Sequence[bytes], queued: Sequence[QueuedZnode]) -> str:
+    """Kazoo's Election and Curator's LeaderSelector are locks: their names are the same."""
+    if any(b"latch-" in name for name in names):
+        return "election"
+    if any(map(_SHARED.search, names)):
+        return "read/write lock"
+    is_clear = any(each.library in ("coord", "go-zookeeper") for each in queued)
+    return "lock" if is_clear else "lock or election"
+
+
+def _holder_count(queued: Sequence[QueuedZnode]) -> int:
+    """Count the readers at the head, or else the first contender."""
+    if len(queued) > 1:
+        first, second = queued[:2]
+        # A writer of Curator that also reads uses one number twice.
+        if first.number == second.number or (first.reads and second.tag in _UPGRADES):
+            return 2
+    writers = (place for place, each in enumerate(queued) if not each.reads)
+    return next(writers, len(queued)) or min(1, len(queued))
+
+
+def _last_blocker(holder: QueuedZnode, departures: Sequence[Departure]) -> Departure | None:
+    ahead = (each for each in reversed(departures) if each.number < holder.number)
+    return next((each for each in ahead if not (each.reads and holder.reads)), None)
+
+
+def _semaphore(
+    store: Store, path: bytes, door: bytes, permits: bytes, departures: Sequence[Departure]
+) -> RecipeQueue:
+    (in_door, has_waiters), (names, has_permits) = (first_names(store, p) for p in (door, permits))
+    waiters = _sorted(in_door)
+    if permits == path:
+        holders = [Holder(QueuedZnode(0, n, b"", n)) for n in names if is_kazoos_permit(n)]
+    else:
+        holders = [Holder(each) for each in _sorted(names)]
+    if door.endswith(CURATORS_DOOR):
+        holders = _granted(store, permits, holders, waiters[:1], departures)
+    is_complete = has_waiters and has_permits
+    return RecipeQueue(path, "semaphore", holders, waiters, permits, door, is_complete)
+
+
+def _granted(
+    store: Store,
+    leases: bytes,
+    holders: Sequence[Holder],
+    in_door: Sequence[QueuedZnode],
+    departures: Sequence[Departure],
+) -> list[Holder]:
+    """Return the leases of Curator's semaphore that are held.
+
+    The client in the door creates its lease first, waits for room, and then leaves the door.
+    """
+    door = leases.removesuffix(b"/leases") + CURATORS_DOOR
+    granted = []
+    for lease, _ in holders:
+        stat = znode.stat_of(store.get(child_of(leases, lease.name)) or b"")
+        cause = min((each for each in departures if each.zxid > stat.czxid), default=None)
+        if lease is holders[-1].znode and in_door:
+            head = znode.stat_of(store.get(child_of(door, in_door[0].name)) or b"")
+            is_heads = head.ephemeral_owner == stat.ephemeral_owner and head.czxid < stat.czxid
+            if is_heads and (cause is None or cause.number > in_door[0].number):
+                break
+        granted.append(Holder(lease, cause))
+    return granted

@@ -1,10 +1,19 @@
-// How the views draw: elements made of data, and put on the page with as few changes as possible.
+// What the views share: making elements, updating the page with few changes, and asking the replica.
 //
-// All text goes in as text nodes: nothing that people wrote is ever read as HTML.
+// All text goes in as text nodes, so nothing that users wrote is ever read as HTML.
 
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "g", "circle", "line", "path", "text", "rect", "polyline", "title"]);
 const LISTENERS = ["onclick", "onkeydown", "onsubmit", "oninput", "onchange", "onclose"];
+
+// Characters that do not show, or that reorder their neighbours.
+export const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
+
+// Write hidden characters out, as \x1b or \u202e.
+const visible = (text) => String(text).replace(HIDDEN, (letter) => {
+  const code = letter.charCodeAt(0).toString(16);
+  return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+});
 
 // Make an element. Of the properties, functions are listeners; null and false leave one out.
 export function el(tag, properties = {}, ...children) {
@@ -15,15 +24,15 @@ export function el(tag, properties = {}, ...children) {
       made.setAttribute(name, value === true ? "" : value);
   }
   made.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined
-    && child !== false).map((child) => (child instanceof Node ? child : String(child))));
+    && child !== false).map((child) => (child instanceof Node ? child : visible(child))));
   return made;
 }
 
-// Make the contents of an element these. What is the same stays, with its focus and selection.
+// Replace an element's contents. Nodes that are unchanged stay, with their focus and selection.
 export function show(parent, ...contents) {
   const wanted = contents.flat(Infinity).filter((child) => child instanceof Node || child);
   wanted.forEach((child, place) => {
-    const made = child instanceof Node ? child : document.createTextNode(child);
+    const made = child instanceof Node ? child : document.createTextNode(visible(child));
     const present = parent.childNodes[place];
     if (!present) parent.append(made);
     else if (!alike(present, made)) present.replaceWith(made);
@@ -46,42 +55,80 @@ function become(present, made) {
   show(present, ...made.childNodes);
 }
 
-// The replica answers, but not this.
-export class RefusedError extends Error {}
+// A table. On a phone each row becomes a block, in which the cells bear their headings.
+// A heading that ends in "#" is that of numbers. A row is [properties, ...cells].
+export function table(heads, rows) {
+  const kind = (head) => (head.endsWith("#") ? "number" : null);
+  const name = (head) => head.replace("#", "");
+  return el("table", { class: "stacked" },
+    el("thead", {}, el("tr", {}, heads.map((head) => el("th", { scope: "col", class: kind(head) }, name(head))))),
+    el("tbody", {}, rows.map(([properties, first, ...cells]) => el("tr", properties,
+      el("th", { scope: "row" }, first),
+      cells.map((cell, place) =>
+        el("td", { "data-label": name(heads[place + 1]), class: kind(heads[place + 1]) }, cell ?? "–"))))));
+}
 
-// It does not answer at all.
+// The replica refuses a request.
+export class RefusedError extends Error {
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
+
+// The replica does not answer.
 export class SilenceError extends Error {}
 
 let credentials = null;
-export const reader = { name: "" }; // who reads; "": anybody
+export const user = { name: "" }; // "": nobody is signed in
 
-// From now on ask as this user; it is forgotten with the page.
-export function identify(user, password) {
-  const bytes = new TextEncoder().encode(`${user}:${password}`);
-  credentials = user ? `digest ${String.fromCharCode(...bytes)}` : null;
-  reader.name = user;
+// Send this login with each request, until the page is closed.
+export function signIn(name, password) {
+  const encoded = new TextEncoder().encode(`${name}:${password}`);
+  credentials = name ? `digest ${String.fromCharCode(...encoded)}` : null;
+  user.name = name;
 }
 
-// Who is told, after each answer, which replica gave it and whether it serves; and that none came.
+// The page's frame sets these: it hears of each answer, and of each request without one.
 export const heard = { tell: () => {}, miss: () => {} };
 
-// Ask the replica; fails after a while, so that a page sees when nobody answers.
-export async function ask(place, query = {}, withinMs = 5000) {
-  const text = new URLSearchParams(query).toString();
+async function request(place, { headers, ...options }, withinMs) {
   let answer, told;
   try {
-    answer = await fetch(`/console/${place}${text && `?${text}`}`, {
-      headers: credentials === null ? {} : { Authorization: credentials },
+    answer = await fetch(`/console/${place}`, {
+      ...options,
+      headers: { ...headers, ...(credentials && { Authorization: credentials }) },
       signal: AbortSignal.timeout(withinMs),
     });
-    told = await answer.json();
+    told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
   } catch {
     heard.miss();
     throw new SilenceError("no answer");
   }
-  heard.tell(told);
-  if (!answer.ok) throw new RefusedError(told.error);
+  if (told?.replica) heard.tell(told);
+  else heard.miss(); // a proxy may have answered
+  if (!answer.ok || !told) throw new RefusedError(told?.error ?? `${answer.status} ${answer.statusText}`, answer.status);
   return told;
+}
+
+export function ask(place, query = {}, withinMs = 8000) {
+  const text = new URLSearchParams(query).toString();
+  return request(`${place}${text && `?${text}`}`, {}, withinMs);
+}
+
+export const post = (place, body) =>
+  request(place, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) }, 65000);
+
+export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith(".") ? "" : "."}`;
+
+export const counted = (number, noun, plural = `${noun}s`) => `${count(number)} ${number === 1 ? noun : plural}`;
+
+// A moment in the browser's time zone, which is named. `isShort` leaves out the zone, and today's date.
+export function time(ms, isShort = false) {
+  const moment = new Date(ms);
+  const text = moment.toLocaleString("sv", isShort ? {} : { timeZoneName: "longOffset" }).replace("GMT", "UTC");
+  const isToday = moment.toDateString() === new Date().toDateString();
+  return el("time", { datetime: moment.toISOString(), title: moment.toISOString() }, isShort && isToday ? text.slice(11) : text);
 }
 
 export const count = (number) => Math.round(number).toLocaleString("en");
@@ -102,7 +149,7 @@ export function duration(ms) {
   }
 }
 
-// Where the replicas of a drawing stand: on a circle, the first on top.
+// Place the replicas of a drawing on a circle, the first on top.
 export function places(ids, radius) {
   return new Map(ids.map((id, place) => {
     const angle = (2 * Math.PI * place) / ids.length - Math.PI / 2;

@@ -1,32 +1,28 @@
-// The ensemble: who leads, who lags, how fast it writes, and what would stop without whom.
+// The ensemble: who leads, what is wrong and what to do, each replica, and the recent past.
 
-import { ask, bytes, count, el, places, show } from "/console/drawing.js";
+import { ask, bytes, count, el, places, sentence, show, table } from "/console/drawing.js";
+import * as timeline from "/console/timeline.js";
 
-const HISTORY = 120;
-
-const seen = new Map(); // replica -> its counters at the last look, and the rates since the one before
-const writes = []; // a second, of the ensemble, the newest last
-let chosen = null;
+const seen = new Map(); // replica -> its counters in the last answer, and their rates
+let clicked = null;
+let chosen = null; // the replica that was clicked, else the leader
 
 export const title = "Ensemble";
 export const everyMs = 1000;
 
 export async function draw(root) {
-  const told = await ask("ensemble");
+  const [told] = await Promise.all([ask("ensemble"), timeline.refresh()]);
   told.members.forEach(measure);
-  const rates = told.members.map((member) => seen.get(member.id).rates?.zxid ?? 0);
-  writes.push(Math.max(0, ...rates));
-  writes.splice(0, writes.length - HISTORY);
   const ids = told.members.map((member) => member.id);
-  if (!ids.includes(chosen)) chosen = ids.includes(told.leader) ? told.leader : ids[0];
-  const choose = (id) => {
-    chosen = id;
+  const choose = (id = clicked) => {
+    clicked = id;
+    chosen = [clicked, told.leader, told.replica, ...ids].find((each) => ids.includes(each));
     render(root, told, choose);
   };
-  render(root, told, choose);
+  choose();
 }
 
-// Counters grow while a process lives; between two answers of one replica they give a rate.
+// Derive rates from two answers of one process.
 function measure(member) {
   const before = seen.get(member.id);
   if (before && before.uptime_ms === member.uptime_ms) return;
@@ -40,97 +36,77 @@ function measure(member) {
 
 function render(root, told, choose) {
   const member = told.members.find((each) => each.id === chosen);
-  show(
-    root,
-    el("p", { class: told.missing ? "verdict bad" : "verdict" }, verdict(told)),
-    told.warnings.map((line) => el("p", { class: "warning" }, line)),
-    el("div", { class: "columns" },
-      el("section", { class: "card", "aria-label": "Drawing" }, drawing(told, choose)),
-      el("section", { class: "card wide" },
-        table(told, choose),
+  show(root,
+    summary(told),
+    el("section", { class: "card replicas", "aria-label": "Replicas" },
+      el("div", {}, replicas(told, choose),
         member && el("div", { class: "without", "aria-live": "polite" },
-          el("h2", {}, `If replica ${member.id} died now`), el("p", {}, member.without)))),
+          el("h2", {}, `If replica ${member.id} died now`), el("p", {}, member.without))),
+      drawing(told, choose)),
+    timeline.charts(told, choose),
     el("div", { class: "columns" },
-      el("section", { class: "card" }, el("h2", {}, "Writes a second"), history()),
+      el("section", { class: "card wide" }, timeline.events(told)),
       el("section", { class: "card" }, el("h2", {}, "State"), figures(told)),
-      el("section", { class: "card wide" },
+      el("section", { class: "card" },
         el("h2", {}, "Quorums ", el("code", {}, told.quorums.text)),
-        quorums(told.quorums, told.members))),
-  );
+        quorums(told.quorums, told.members))));
 }
 
-function verdict(told) {
-  if (told.missing) return sentence(told.missing);
-  if (!told.leader) return "Nobody leads: an election is under way.";
-  return `Replica ${told.leader} leads. ${sentence(told.tolerance)}`;
+// The findings and warnings are those of `coord status`. Only the findings are free of users' text.
+function summary(told) {
+  const coded = (text) => text.split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part));
+  const health = !told.leader ? "down" : told.is_well && !told.warnings.length ? "well" : "unwell";
+  return el("section", { class: `card summary ${health}` },
+    el("p", { class: "verdict" }, told.leader ? `Replica ${told.leader} leads.` : "No replica leads."),
+    el("ul", { class: "findings" }, told.findings.map((text) => el("li", {}, coded(sentence(text))))),
+    told.warnings.map((text) => el("p", { class: "warning" }, text)));
 }
 
-const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
-
-const state = (member) => {
+function role(member, told) {
   if (!member.is_heard) return "does not answer";
-  return member.mode ?? (member.is_voter ? "answers" : member.role);
-};
+  if (member.id === told.leader) return "leader";
+  if (member.mode === null) return member.role;
+  if (!member.serves) return member.mode === "read-only" ? "read-only, no leader" : "no leader";
+  return member.is_voter && !member.counts ? `${member.mode}, no vote` : member.mode;
+}
 
-function table(told, choose) {
-  const heads = ["Replica", "Role", "Lag", "Writes/s", "Requests/s", "Log syncs/s", "ms each", "Clients"];
-  const rows = told.members.map((member) => {
-    const rates = seen.get(member.id).rates;
-    const cells = [
-      member.lag === null ? "–" : count(member.lag),
-      rates ? count(rates.zxid) : "–",
-      rates ? count(rates.requests) : "–",
-      rates ? count(rates.syncs) : "–",
-      rates?.syncs ? (rates.ms / rates.syncs).toFixed(1) : "–",
-      member.clients ?? "–",
-    ];
-    return el("tr", { "data-key": member.id, class: member.id === chosen ? "chosen" : "", onclick: () => choose(member.id) },
-      el("th", { scope: "row" },
-        el("button", { "aria-pressed": member.id === chosen ? "true" : "false" }, String(member.id)),
-        el("span", { class: "address" }, member.client_address || member.peer_address)),
-      el("td", { class: member.is_heard ? member.mode === "leader" ? "leads" : "" : "bad" }, state(member),
-        member.is_heard && member.is_voter && !member.counts && el("span", { class: "bad" }, ", without vote")),
-      cells.map((cell) => el("td", { class: "number" }, cell)));
-  });
-  return el("div", { class: "scrolled" }, el("table", {},
-    el("caption", {}, "Replicas"),
-    el("thead", {}, el("tr", {}, heads.map((head, place) =>
-      el("th", { scope: "col", class: place > 1 ? "number" : "" }, head)))),
-    el("tbody", {}, rows)));
+function replicas(told, choose) {
+  const heads = ["Replica", "Role", "Lag#", "Writes/s#", "Requests/s#", "Flushes/s#", "Flush ms#", "Clients#"];
+  return table(heads, told.members.map((member) => {
+    const { rates } = seen.get(member.id);
+    const isWell = member.is_heard && (member.serves || member.mode === null);
+    return [{ "data-key": member.id, class: member.mode === null && "silent", onclick: () => choose(member.id) },
+      [el("button", { "aria-pressed": String(member.id === chosen) }, member.id),
+        el("span", { class: "address" }, member.client_address || member.peer_address)],
+      el("span", { class: `badge ${member.id === told.leader ? "leads" : isWell ? "" : "bad"}` }, role(member, told)),
+      member.lag && count(member.lag),
+      rates && count(rates.zxid), rates && count(rates.requests), rates && count(rates.syncs),
+      rates?.syncs ? (rates.ms ? (rates.ms / rates.syncs).toFixed(1) : "< 1") : null,
+      member.clients && count(member.clients)];
+  }));
 }
 
 function drawing(told, choose) {
   const at = places(told.members.map((member) => member.id), 78);
   const from = at.get(told.leader);
-  const isWriting = writes[writes.length - 1] > 0;
+  const isWriting = seen.get(told.leader)?.rates?.zxid > 0;
   const links = told.members.filter((member) => from && member.id !== told.leader).map((member) => {
     const [x, y] = at.get(member.id);
+    const follows = member.mode === null ? member.is_heard : member.serves;
     return el("g", { "data-key": `link ${member.id}` },
-      el("line", { class: member.is_heard ? "link" : "link cut", x1: from[0], y1: from[1], x2: x, y2: y }),
-      isWriting && member.is_heard && el("line", { class: "flow", x1: from[0], y1: from[1], x2: x, y2: y }));
+      el("line", { class: follows ? "link" : "link cut", x1: from[0], y1: from[1], x2: x, y2: y }),
+      isWriting && follows && el("line", { class: "flow", x1: from[0], y1: from[1], x2: x, y2: y }));
   });
-  const replicas = told.members.map((member) => {
+  const circles = told.members.map((member) => {
     const [x, y] = at.get(member.id);
     const kind = [member.is_heard ? "" : "gone", member.id === told.leader ? "leads" : "",
       member.is_voter ? "" : "observes", member.id === chosen ? "chosen" : ""].join(" ");
     return el("g", { "data-key": member.id, class: `replica ${kind}`, transform: `translate(${x} ${y})`, onclick: () => choose(member.id) },
-      el("title", {}, `Replica ${member.id}: ${state(member)}`),
+      el("title", {}, `Replica ${member.id}: ${role(member, told)}`),
       el("circle", { r: 19 }), el("text", { dy: "0.35em" }, String(member.id)));
   });
   return el("svg", { class: "drawing", viewBox: "-110 -110 220 220", role: "img",
-    "aria-label": `${told.members.length} replicas; the table says the same` }, links, replicas);
-}
-
-function history() {
-  const top = Math.max(10, ...writes);
-  const points = writes.map((value, place) =>
-    `${(HISTORY - writes.length + place) * (240 / (HISTORY - 1))},${58 - (54 * value) / top}`);
-  return [
-    el("p", { class: "figure" }, count(writes[writes.length - 1])),
-    el("svg", { class: "history", viewBox: "0 0 240 60", preserveAspectRatio: "none", role: "img", "aria-label": "The last two minutes" },
-      el("polyline", { points: points.join(" ") })),
-    el("p", { class: "note" }, `two minutes, up to ${count(top)}`),
-  ];
+    "aria-label": `${told.members.length} replicas; the table says the same` }, links, circles);
 }
 
 function figures(told) {
@@ -161,7 +137,7 @@ function side(what, { count: total, sets }, members) {
       el("thead", {}, el("tr", {}, voters.map((member) => el("th", { scope: "col" }, String(member.id))))),
       el("tbody", {}, sets.map((quorum) => {
         const isThere = quorum.every((id) => counts.has(id));
-        return el("tr", { class: isThere ? "" : "missing", title: `${quorum.join(", ")}${isThere ? "" : ": not to be had"}` },
+        return el("tr", { class: isThere ? "" : "missing", title: `${quorum.join(", ")}${isThere ? "" : ": not available"}` },
           voters.map((member) => el("td", {}, quorum.includes(member.id) ? "●" : "·")));
       }))),
     more > 0 && el("p", { class: "note" }, `and ${total < 1000 ? more : "many"} more`));

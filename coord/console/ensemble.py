@@ -1,25 +1,23 @@
-"""The ensemble, as one replica and what the others say show it."""
+"""The console's view of the ensemble, from what each replica reports, as in `coord status`."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
+
+import attrs
 
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.epochs import owner_of
 from coord.consensus.membership import Membership
 from coord.console.quorums import told_quorums
-from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
+from coord.console.sessions import Whereabouts
+from coord.quorums.tolerance import LiveVoters, Tolerance, named, shortage, tolerance
 from coord.replica.replica import Replica
-from coord.status.four_letter_words import figures
+from coord.status.diagnosis import WELL, Row, counting, diagnose, leader_of, releases, remarks
+from coord.status.four_letter_words import answer
 from coord.status.quorums import needed
 from coord.status.status import Status
 
-Figures = Mapping[str, str | int | float]
-"""What a replica says of itself, under the names of the word `tell` without `zk_`."""
-LAG: Final = "lag"
-"""One more figure: how many committed entries a replica has not applied."""
-SHOWN: Final = {
-    "lag": LAG,
-    "mode": "server_state",
+FIGURES: Final = {
     "zxid": "coord_zxid",
     "requests": "packets_received",
     "clients": "num_alive_connections",
@@ -28,22 +26,52 @@ SHOWN: Final = {
     "log_syncs_ms": "sum_fsynctime",
     "uptime_ms": "uptime",
 }
-"""What the page shows of a replica's figures; counters grow, and the page finds their rates."""
+"""The page shows these of each replica, and derives rates from the counters."""
 
 
-def ensemble(replica: Replica, status: Status, others: Mapping[int, Figures]) -> dict[str, Any]:
-    """Describe all replicas, their quorums, and what would stop without each of them."""
+@attrs.define
+class OtherReplicas:
+    """What the other replicas answered last; `coord.tasks.neighbours` fills it."""
+
+    rows: Mapping[int, Row] = attrs.field(factory=dict)
+    """By replica: its figures, or its `fault`."""
+    committed: int = 0
+    """This replica's commit index when it asked for the rows."""
+    clients: Mapping[int, Whereabouts] = attrs.field(factory=dict)
+    """By session."""
+    unlisted: Sequence[int] = ()
+    """The replicas that did not list their clients."""
+
+
+def row_of(text: bytes) -> dict[str, str]:
+    """Parse the answer to `tell` or `mntr`."""
+    lines = (line.partition("\t") for line in text.decode(errors="replace").split("\n"))
+    return {key.removeprefix("zk_"): value for key, tab, value in lines if tab}
+
+
+def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[str, Any]:
+    """Describe all replicas, what is wrong, and what would stop without each of them."""
     membership = replica.node.membership
     members = () if status.configuration is None else status.configuration.members
-    lag = status.commit_index - status.applied_index
-    told = {**others, replica.id: {**dict(figures(status)), LAG: lag}}
-    up = frozenset(status.votes.counting)
+    by_id = _rows(status, members, others.rows)
+    rows = [by_id[each] for each in sorted(by_id)]
+    diagnosis, up = diagnose(rows), frozenset(counting(rows))
+    leader = leader_of(rows)
+    if "fault" in by_id.get(leader, {}):
+        leader = 0  # the leases of its followers outlive it for a moment
+    newest = max(int(row.get("coord_commit_index", "0")) for row in rows)
+    epoch = max(int(row.get("coord_epoch", "0")) for row in rows)
+    # The other rows are up to a second old: under load they would seem to lag behind `newest`.
+    expected = {each.id: others.committed if status.serving else newest for each in members}
+    expected[replica.id] = newest
     return {
-        "leader": status.leader,
-        "epoch": {"round": status.epoch >> 16, "owner": owner_of(status.epoch)},
-        "committed": status.commit_index,
+        "leader": leader,
+        "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
+        "committed": newest,
         "missing": status.missing,
-        "warnings": [*status.warnings, *_warnings_of(others)],
+        "is_well": diagnosis.exit_status == WELL,
+        "findings": diagnosis.findings,
+        "warnings": [*filter(None, [releases(rows)]), *(t for r in rows for t in remarks(r, rows))],
         "sessions": status.session_count,
         "ephemerals": status.ephemeral_count,
         "znodes": status.node_count,
@@ -52,11 +80,11 @@ def ensemble(replica: Replica, status: Status, others: Mapping[int, Figures]) ->
         "tolerance": str(_tolerance(membership, up)),
         "members": [
             {
-                **_member(member, told.get(member.id, {})),
-                "is_voter": member.id in status.votes.configured,
-                "is_heard": member.id in up or member.id in told,
+                **_member(member, by_id.get(member.id, {}), expected[member.id]),
+                "is_voter": member.id in membership.voters,
+                "is_heard": member.id in up or "coord_replica" in by_id.get(member.id, {}),
                 "counts": member.id in up,
-                "without": without(member.id, status, membership),
+                "without": without(member.id, membership, up, leader),
             }
             for member in members
         ],
@@ -64,25 +92,45 @@ def ensemble(replica: Replica, status: Status, others: Mapping[int, Figures]) ->
     }
 
 
-def _member(member: EnsembleMember, told: Figures) -> dict[str, Any]:
+def _rows(
+    status: Status, members: Sequence[EnsembleMember], others: Mapping[int, Row]
+) -> dict[int, Row]:
+    """Return the rows of the present members and of this replica."""
+    rows = {each.id: others[each.id] for each in members if each.id in others}
+    if status.serving and "fault" in rows.get(status.leader, {}):
+        # A firewall or TLS may keep this replica from client addresses. Its links know better then.
+        linked = status.votes.counting
+        rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
+    own = answer("tell", status)
+    assert isinstance(own, bytes), "this word is never answered in slices"
+    row = row_of(own)
+    address = row.get(f"coord_client_{status.replica_id}") or f"replica {status.replica_id}"
+    return {**rows, status.replica_id: {**row, "address": address}}
+
+
+def _member(member: EnsembleMember, row: Row, committed: int) -> dict[str, Any]:
+    applied = row.get("coord_applied_index")
     return {
         "id": member.id,
         "role": MemberRole(member.role).name.lower(),
         "peer_address": member.peer_address,
         "client_address": member.client_address,
-        **{name: told.get(figure) for name, figure in SHOWN.items()},
+        "mode": row.get("server_state"),
+        "serves": row.get("coord_serving") == "1",
+        "follows": int(row.get("coord_leader", "0")),
+        "lag": None if applied is None else max(0, committed - int(applied)),
+        **{name: int(row[key]) if key in row else None for name, key in FIGURES.items()},
     }
 
 
-def without(replica: int, status: Status, membership: Membership) -> str:
-    """Say what would stop if this replica died now."""
-    up = frozenset(status.votes.counting)
-    if replica not in status.votes.configured:
+def without(replica: int, membership: Membership, up: frozenset[int], leader: int) -> str:
+    """Say what would stop if a replica died now."""
+    if replica not in membership.voters:
         return "Nothing would stop: it has no vote."
     if replica not in up:
-        return "Its vote is away already: nothing more would stop."
-    rest, leads = up - {replica}, replica == status.leader
-    lacks = shortage(needed(membership), rest, has_leader=bool(status.leader) and not leads)
+        return "Its vote is missing already: nothing more would stop."
+    rest, leads = up - {replica}, replica == leader
+    lacks = shortage(needed(membership), rest, has_leader=bool(leader) and not leads)
     if lacks:
         return f"{lacks[0].upper()}{lacks[1:]}."
     left = f"After that, {_tolerance(membership, rest)}."
@@ -92,14 +140,5 @@ def without(replica: int, status: Status, membership: Membership) -> str:
     return f"Nothing would stop. {left}"
 
 
-def _tolerance(membership: Membership, up: Iterable[int]) -> Any:
-    return tolerance(*(LiveVoters(e.system, frozenset(up)) for e in membership.electorates))
-
-
-def _warnings_of(others: Mapping[int, Figures]) -> list[str]:
-    return [
-        f"replica {replica}: {text}"
-        for replica, told in sorted(others.items())
-        for name, text in told.items()
-        if name.startswith("coord_warning_")
-    ]
+def _tolerance(membership: Membership, up: frozenset[int]) -> Tolerance:
+    return tolerance(*(LiveVoters(each.system, up) for each in membership.electorates))

@@ -1,36 +1,48 @@
-"""Which page of the console answers what.
+"""Routes the console's GET requests.
 
-The page itself is some files of this package. It asks for the rest as JSON, and only while
-somebody looks at it. Whatever people wrote travels as text, and stays text in the page; the
-browser is told to run and to load nothing but these files.
+The page consists of some files of this package, and fetches the rest as JSON while it is visible.
+What users wrote travels as text and stays text. The browser may load and run only these files.
 """
 
 import json
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from coord.console.answers import NotShownError, Steps
-from coord.console.contenders import queues
-from coord.console.ensemble import Figures, ensemble
+from coord.console.departures import HoldDates
+from coord.console.editing import EditingRules
+from coord.console.ensemble import OtherReplicas, ensemble
+from coord.console.locks import LockView
 from coord.console.search import TreeSearch
-from coord.console.sessions import sessions
+from coord.console.sessions import Whereabouts, sessions
 from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
+from coord.console.timeline import ReplicaTimeline
 from coord.console.tree import VisibleTree, identities_of
+from coord.replica.driver import Driver
 from coord.replica.replica import Replica
 from coord.status.admin_pages import JSON, AdminRequest, Page
+from coord.status.event_log import Line
 from coord.status.status import Status
 
 ROOT: Final = "/console"
+SCRIPTS: Final = [
+    "console",
+    "drawing",
+    "editor",
+    "ensemble",
+    "locks",
+    "sessions",
+    "simulator",
+    "timeline",
+    "tree",
+]
 FILES: Final = {
     "": ("console.html", "text/html; charset=utf-8"),
     "/console.css": ("console.css", "text/css; charset=utf-8"),
-    **{
-        f"/{name}.js": (f"{name}.js", "text/javascript; charset=utf-8")
-        for name in ("console", "drawing", "ensemble", "locks", "sessions", "simulator", "tree")
-    },
+    **{f"/{name}.js": (f"{name}.js", "text/javascript; charset=utf-8") for name in SCRIPTS},
 }
 """By what follows the root: the file, and its content type."""
 HEADERS: Final = (
@@ -43,25 +55,30 @@ HEADERS: Final = (
     ("Referrer-Policy", "no-referrer"),
     ("Cache-Control", "no-store"),
 )
-RELOADING: Final = "the state is fetched from the leader anew"
+RELOADING: Final = "this replica is fetching its state from the leader"
 
+T = TypeVar("T")
 Query = Mapping[str, str]
 Answer = Callable[[Query, bytes], dict[str, Any] | Steps]
-"""Takes the query, and who asks as the header says."""
+"""Takes the query and the Authorization header."""
 
 
 class Console:
     """Answers for one replica."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the core has no I/O of its own
         self,
         replica: Replica,
         status: Callable[[], Status],
-        others: Callable[[], Mapping[int, Figures]],
+        others: OtherReplicas,
         read: Callable[[str], bytes],
         chance: Callable[[int], Draw],
+        *,
+        clocks: Driver,
+        rules: EditingRules,
+        events: Iterable[tuple[int, Line]],
     ) -> None:
-        """`others` tells what the other replicas say of themselves; `read` gives a file.
+        """`read` returns a file of this package; `events` is as for `ReplicaTimeline`.
 
         `chance` makes a source of random numbers from a seed, for the simulator.
         """
@@ -69,20 +86,25 @@ class Console:
         self._status = status
         self._others = others
         self._read = read
+        self._clocks = clocks
+        self.rules = rules
+        self._dates, self._timeline = HoldDates(replica), ReplicaTimeline(replica, events)
+        self.chores = self._dates.collect, self._timeline.look
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {
             "/ensemble": self._ensemble,
-            "/znode": lambda query, who: self._tree(who).znode(
-                query.get("path", ""), query.get("after", "")
+            "/znode": lambda query, who: self.tree(who).znode(
+                query.get("path", ""), query.get("after", ""), is_whole="whole" in query
             ),
             "/search": self._search,
-            "/locks": lambda _query, who: queues(self._status(), self._tree(who)),
-            "/sessions": lambda _query, _who: sessions(self._status(), self._timeout_ms),
+            "/locks": self._locks,
+            "/sessions": self._sessions,
+            "/timeline": lambda _query, _who: self._timeline.samples(),
             "/simulator": lambda query, _who: self._simulator.answer(query),
         }
 
     def page(self, request: AdminRequest) -> Page | Generator[None, None, Page] | None:
-        """Answer what is asked of the console, at once or step by step; None: it is not."""
+        """Answer a request at once or in steps; None if it is not for the console."""
         if not f"{request.path}/".startswith(f"{ROOT}/"):
             return None
         place = request.path.removeprefix(ROOT)
@@ -90,7 +112,7 @@ class Console:
             name, content_type = FILES[place]
             return Page(200, content_type, self._read(name), HEADERS)
         if place not in self._answers:
-            return _json(404, {"error": f"there is no {request.path}"})
+            return self.json_page(request, 404, {"error": f"{request.path} does not exist"})
         return self._answer(self._answers[place], request)
 
     def _answer(self, answer: Answer, request: AdminRequest) -> Generator[None, None, Page]:
@@ -104,37 +126,72 @@ class Console:
             status, found = refused.status, {"error": str(refused)}
         except UnicodeError:
             status, found = 400, {"error": "the query is no UTF-8"}
-        return _json(status, {**self._by(), **found})
+        return self.json_page(request, status, found)
 
-    def _by(self) -> dict[str, Any]:
-        """Who answers; part of every answer."""
-        return {
+    def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:
+        """Return an answer. Each one also says which replica gives it, and what the user may do."""
+        may_edit = self.rules.is_editor(request.authorization)
+        common = {
             "replica": self._replica.id,
             "serving": self._replica.serves,
+            "has_editors": bool(self.rules.editors),
+            "may_edit": may_edit,
+            "has_history": may_edit and self.rules.has_history,
         }
+        return Page(status, JSON, json.dumps(content | common).encode() + b"\n", HEADERS)
 
     def _ensemble(self, _query: Query, _authorization: bytes) -> dict[str, Any]:
-        return ensemble(self._replica, self._status(), self._others())
+        described = ensemble(self._replica, self._status(), self._others)
+        return described | {"events": self._timeline.events()}
+
+    def _locks(self, _query: Query, authorization: bytes) -> Steps:
+        status, tree = self._status(), self.tree(authorization)
+        view = LockView(tree, self._dates, self._clients(status), self._leaders_time_ms())
+        found = yield from self._while_loaded(view.queues(status))
+        return found | {"unlisted": self._others.unlisted}
+
+    def _leaders_time_ms(self) -> int:
+        """Return the time by the clock that dates znodes; without a leader, by this host's."""
+        if self._replica.serves:
+            return self._replica.sessions.leaders_time_ms(self._clocks.now_ms())
+        return self._clocks.wall_ms()
+
+    def _sessions(self, _query: Query, _authorization: bytes) -> Steps:
+        status = self._status()
+        found = yield from sessions(status, self._clients(status), self._timeout_ms)
+        return found | {"unlisted": self._others.unlisted}
+
+    def _clients(self, status: Status) -> dict[int, Whereabouts]:
+        own = {
+            each.session_id: Whereabouts(status.replica_id, each.address, each.received)
+            for each in status.connections
+            if each.session_id
+        }
+        return {**self._others.clients, **own}
 
     def _search(self, query: Query, authorization: bytes) -> Steps:
-        tree, machine = self._tree(authorization), self._replica.machine
-        search = TreeSearch(tree, query.get("text", ""), query.get("after", ""))
-        with closing(search.below(query.get("path", ""))) as steps:
-            for _ in steps:
-                yield
-                if self._replica.machine is not machine or self._replica.reload.is_needed:
-                    raise NotShownError(503, RELOADING)
+        search = TreeSearch(self.tree(authorization), query.get("text", ""), query.get("after", ""))
+        yield from self._while_loaded(search.below(query.get("path", "")))
         return search.answer()
+
+    def _while_loaded(self, steps: Generator[None, None, T]) -> Generator[None, None, T]:
+        """Pass steps on, but stop if the replica drops the tree that they read."""
+        machine = self._replica.machine
+        with closing(steps):
+            while self._replica.machine is machine and not self._replica.reload.is_needed:
+                try:
+                    next(steps)
+                except StopIteration as end:
+                    return cast("T", end.value)
+                yield
+        raise NotShownError(503, RELOADING)
 
     def _timeout_ms(self, session_id: int) -> int | None:
         session = self._replica.machine.session(session_id)
         return None if session is None else session.timeout_ms
 
-    def _tree(self, authorization: bytes) -> VisibleTree:
+    def tree(self, authorization: bytes) -> VisibleTree:
+        """Return the tree as this user may read it; raises NotShownError."""
         if self._replica.reload.is_needed:
             raise NotShownError(503, RELOADING)
         return VisibleTree(self._replica.machine.store, identities_of(self._replica, authorization))
-
-
-def _json(status: int, content: dict[str, Any]) -> Page:
-    return Page(status, JSON, json.dumps(content).encode() + b"\n", HEADERS)

@@ -1,6 +1,6 @@
-// Sessions, and the ephemeral znodes that end with them.
+// Sessions: where each is connected, and the ephemeral znodes that end with it.
 
-import { ask, count, duration, el, show } from "/console/drawing.js";
+import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
 import { link } from "/console/tree.js";
 
 export const title = "Sessions";
@@ -10,18 +10,25 @@ export async function draw(root) {
   const told = await ask("sessions");
   const rest = told.count - told.sessions.length;
   show(root,
-    el("p", { class: "verdict" }, `${count(told.count)} sessions own ${count(told.ephemerals)} ephemeral znodes.`),
-    el("p", {}, `At this replica, ${count(told.watchers)} connections watch ${count(told.watched_paths)} paths, with ${count(told.watches)} watches.`),
-    told.sessions.length > 0 && el("section", { class: "card" }, el("div", { class: "scrolled" }, el("table", {},
-      el("thead", {}, el("tr", {}, ["Session", "Timeout", "Client", "Requests", "Ephemeral znodes"].map((head, place) =>
-        el("th", { scope: "col", class: place === 3 ? "number" : "" }, head)))),
-      el("tbody", {}, told.sessions.map((each) => el("tr", { "data-key": each.id },
-        el("th", { scope: "row", class: "path" }, each.id),
-        el("td", {}, each.timeout_ms === null ? "–" : duration(each.timeout_ms)),
-        el("td", { class: each.client ? "path" : "note" }, each.client || "at another replica"),
-        el("td", { class: "number" }, each.requests === null ? "–" : count(each.requests)),
-        el("td", { class: "path owned" },
-          each.ephemerals.map((path) => el("a", { href: link(path) }, path)),
-          each.count > each.ephemerals.length && el("span", { class: "note" }, `and ${count(each.count - each.ephemerals.length)} more`)))))))),
-    rest > 0 && el("p", { class: "note" }, `and ${count(rest)} more`));
+    el("div", {},
+      el("p", { class: "verdict" }, `${counted(told.count, "session")}, ${counted(told.ephemerals, "ephemeral znode")}`),
+      el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
+    unlisted(told),
+    told.sessions.length > 0 && el("section", { class: "card" },
+      table(["Session", "Client", "Timeout#", "Requests#", "Ephemeral znodes"], told.sessions.map((each) => [{ "data-key": each.id },
+        el("span", { class: "path" }, each.id), client(each, told),
+        each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests), owned(each)]))),
+    rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}`),
+    told.is_cut_off && el("p", { class: "note" }, "Some ephemeral znodes are neither listed nor counted for their sessions."));
 }
+
+const owned = (session) => (session.count === 0 ? null : el("div", { class: "path owned" },
+  session.ephemerals.map((path) => el("a", { href: link(path) }, path)),
+  session.count > session.ephemerals.length && el("span", { class: "note" }, `and ${count(session.count - session.ephemerals.length)} more`)));
+
+export const client = (each, told) => (each.client
+  ? [el("span", { class: "path" }, each.client), " ", el("span", { class: "note" }, `at\u00a0replica\u00a0${each.replica}`)]
+  : el("span", { class: "note" }, told.unlisted.length ? "not known" : "not connected"));
+
+export const unlisted = (told) => told.unlisted.length > 0 && el("p", { class: "warning" },
+  `The clients of replica ${told.unlisted.join(", ")} are not known: it does not serve, cannot be reached, or does not allow the word cons.`);

@@ -1,40 +1,52 @@
-"""The sessions of the ensemble, with what ends when they do."""
+"""The console's view of sessions: where each is connected, and its ephemeral znodes."""
 
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from typing import Any, Final, NamedTuple
 
-from coord.console.answers import Steps
+from coord.console.answers import Steps, in_hex
+from coord.console.tree import text_of
 from coord.operations.slices import SLICE_NAMES
 from coord.status.status import Status
 
 SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
 """Ephemeral znodes of one session that are named; the others are counted."""
-
-
 NAMES_AT_ONCE: Final = 500
-"""Are gone through in one step."""
+"""In one step."""
 LONG_PATH_BYTES: Final = 1000
 """So many bytes of paths count as one more path."""
 
 
-def first_ephemerals(status: Status) -> Iterator[tuple[int, list[str]]]:
-    """Go through sessions and ephemeral paths, up to SLICE_NAMES of both together."""
-    left, listing = SLICE_NAMES, status.ephemerals()
-    try:
+class Whereabouts(NamedTuple):
+    """A session's connection."""
+
+    replica: int | None
+    client: str
+    requests: int | None
+
+
+def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, Any]:
+    """Describe a session's connection; the fields are empty if no replica reports one."""
+    return clients.get(session, Whereabouts(None, "", None))._asdict()
+
+
+def first_ephemerals(status: Status) -> Iterator[tuple[int, Sequence[bytes]]]:
+    """Yield sessions with their ephemeral paths, up to SLICE_NAMES of both together."""
+    left = SLICE_NAMES
+    with closing(status.ephemerals()) as listing:
         for session, paths in listing:
-            yield session, [path.decode(errors="replace") for path in paths[:left]]
+            yield session, paths[:left]
             left -= 1 + len(paths) + sum(map(len, paths)) // LONG_PATH_BYTES
             if left <= 0:
                 return
-    finally:
-        listing.close()
 
 
-def sessions(status: Status, timeout_ms: Callable[[int], int | None]) -> Steps:
+def sessions(
+    status: Status, clients: Mapping[int, Whereabouts], timeout_ms: Callable[[int], int | None]
+) -> Steps:
     """Describe the first sessions."""
-    here = {each.session_id: each for each in status.connections}
-    owned: dict[int, list[str]] = {}
+    owned: dict[int, list[bytes]] = {}
     listed = 0
     for session, paths in first_ephemerals(status):
         if session not in owned and len(owned) == SESSIONS_MAX:
@@ -50,14 +62,14 @@ def sessions(status: Status, timeout_ms: Callable[[int], int | None]) -> Steps:
         "watches": status.watches,
         "watched_paths": status.watched_paths,
         "watchers": status.watchers,
+        "is_cut_off": sum(map(len, owned.values())) < status.ephemeral_count,
         "sessions": [
             {
-                "id": f"0x{session & (1 << 64) - 1:x}",
+                "id": in_hex(session),
                 "timeout_ms": timeout_ms(session),
-                "client": here[session].address if session in here else "",
-                "requests": here[session].received if session in here else None,
+                **whereabouts(clients, session),
                 "count": len(paths),
-                "ephemerals": sorted(paths)[:PATHS_MAX],
+                "ephemerals": [text_of(path) for path in sorted(paths)[:PATHS_MAX]],
             }
             for session, paths in owned.items()
         ],

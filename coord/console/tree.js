@@ -1,7 +1,7 @@
-// The tree: children on the left, the znode on the right, and a search below it.
-// The path stands in the page's address, so it can be kept and sent.
+// The tree: a znode, its children, and a search below it. The page's address holds the path.
 
-import { RefusedError, ask, bytes, count, duration, el, show } from "/console/drawing.js";
+import { RefusedError, ask, bytes, count, counted, duration, el, sentence, show, time } from "/console/drawing.js";
+import * as editor from "/console/editor.js";
 
 export const title = "Tree";
 export const everyMs = 2000;
@@ -18,7 +18,7 @@ const pathIn = (rest) => {
   try {
     return decodeURIComponent(rest) || "/";
   } catch {
-    return rest; // typed by hand, with a % that begins nothing
+    return rest; // typed by hand, with a stray %
   }
 };
 export const link = (path) => `#tree${path.split("/").map(encodeURIComponent).join("/")}`;
@@ -38,17 +38,18 @@ export async function draw(root, rest, again) {
     told = await ask("znode", { path, after: pages[pages.length - 1] });
   } catch (error) {
     if (!(error instanceof RefusedError)) throw error;
-    told = { path, error: error.message };
+    told = { path, error: sentence(error.message), isGone: error.status === 404 };
   }
   if (path !== shownPath) return;
-  if (!told.error && versions[versions.length - 1]?.stat.version !== told.stat.version)
+  if (!told.error && versions[versions.length - 1]?.revision !== told.revision)
     versions = [...versions, told].slice(-2);
   show(root,
     bar(path, again),
-    el("div", { class: "columns" },
-      el("section", { class: "card", "aria-label": "Children" },
-        told.error ? el("p", { class: "bad" }, told.error) : search ? found(path, again) : children(told, again)),
-      !told.error && el("section", { class: "card wide", "aria-label": "Znode" }, znode(told, again))));
+    told.error
+      ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
+      : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },
+        el("section", { class: "card", "aria-label": "Children" }, search ? found(path, again) : children(told, again)),
+        el("section", { class: "card wide", "aria-label": "Znode" }, znode(told, again))));
 }
 
 function bar(path, again) {
@@ -74,20 +75,20 @@ function children(told, again) {
   };
   const last = told.children[told.children.length - 1]?.name;
   return [
-    el("h2", {}, total === 0 ? "No children" : total === 1 ? "1 child" : `${count(total)} children`),
+    el("h2", {}, total === 0 ? "No children" : counted(total, "child", "children")),
     el("ul", { class: "path names" }, told.children.map((each) => el("li", {},
       el("a", { href: link(child(told.path, each.name)) }, each.name),
-      el("span", { class: "note" }, each.children === null ? "closed"
-        : [each.kind === "persistent" ? "" : each.kind, each.children ? `${count(each.children)} below` : each.bytes ? bytes(each.bytes) : ""]
+      el("span", { class: "note" }, each.children === null ? "not readable"
+        : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
           .filter(Boolean).join(", "))))),
     (pages.length > 1 || told.has_more) && el("p", { class: "pager" },
       el("button", { disabled: pages.length < 2, onclick: turn(() => pages.pop()) }, "Back"),
       el("button", { disabled: !told.has_more, onclick: turn(() => pages.push(last)) }, "More")),
-    !told.has_all && el("p", { class: "note" }, "Only some of so many are listed."),
+    !told.has_all && el("p", { class: "note" }, "The console lists only some of these children. The search finds the others."),
   ];
 }
 
-// A search goes on, answer after answer, until enough is found, the tree ends, or another begins.
+// Search, request after request, until 200 are found, the tree ends, or another search begins.
 async function look(path, text, again) {
   const mine = { text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: !text, error: "" };
   search = text ? mine : null;
@@ -113,11 +114,11 @@ function found(path, again) {
   const sum = `${count(search.found.length)} found among ${count(search.lookedAt)}`;
   return [
     el("h2", {}, `“${search.text}” below ${path}`),
-    el("p", { class: "note", role: "status" }, search.isOver ? sum : `${sum}, looking on …`),
+    el("p", { class: "note", role: "status" }, search.isOver ? sum : `${sum}, searching …`),
     search.error && el("p", { class: "bad" }, search.error),
     search.isOver && search.after && el("p", { class: "note" }, `Not searched: the paths after ${search.after}`),
     search.closed > 0 && el("p", { class: "note" },
-      `Not searched: below ${count(search.closed)} ${search.closed === 1 ? "znode" : "znodes"} that this user may not read`),
+      `Not searched: below ${counted(search.closed, "znode")} that this user may not read`),
     [...search.tooWide].map((each) => el("p", { class: "note" }, `Not searched: some children of ${each}, which has too many`)),
     el("ul", { class: "path names" }, search.found.map((each) => el("li", {}, el("a", { href: link(each) }, each)))),
     el("button", { onclick: () => { search = null; again(); } }, "Show the children"),
@@ -125,48 +126,48 @@ function found(path, again) {
 }
 
 function znode(told, again) {
-  const data = Uint8Array.from(atob(told.data), (letter) => letter.charCodeAt(0));
-  const text = decoded(data);
+  const data = editor.fromBase64(told.data);
+  const text = decoded(data, data.length < told.bytes);
   const json = text === null ? null : parsed(text);
   const fits = json !== null ? "JSON" : text !== null ? "Text" : "Hex";
   const present = form ?? fits;
   const written = { JSON: json ?? text ?? hex(data), Text: text ?? new TextDecoder().decode(data), Hex: hex(data) }[present];
-  const before = versions.length > 1 ? decoded(Uint8Array.from(atob(versions[0].data), (letter) => letter.charCodeAt(0))) : null;
+  const before = versions.length > 1 ? decoded(editor.fromBase64(versions[0].data)) : null;
   const stat = told.stat;
-  const time = (ms) => `${new Date(ms).toISOString().replace("T", " ").slice(0, 19)} UTC`;
   const rows = [
     ["Kind", told.kind === "ttl" ? `${duration(told.ttl_ms)} to live` : told.kind],
     stat.ephemeral_owner !== "0x0" && ["Owner", stat.ephemeral_owner],
-    ["Version", stat.version], ["Children’s version", stat.cversion], ["ACL’s version", stat.aversion],
+    ["Version", stat.version], ["Child version", stat.cversion], ["ACL version", stat.aversion],
     ["Created", time(stat.ctime), stat.czxid], ["Changed", time(stat.mtime), stat.mzxid],
     ["Children changed", "", stat.pzxid],
   ].filter(Boolean);
   return [
-    el("h2", { class: "path" }, told.path),
-    told.bytes === 0 ? el("p", { class: "note" }, "no data") : el("div", { class: "forms", role: "group", "aria-label": "Show the data as" },
+    el("div", { class: "heading" }, el("h2", { class: "path" }, told.path), editor.buttons(told.path, told, again)),
+    told.bytes === 0 ? el("p", { class: "note" }, "No data") : el("div", { class: "forms", role: "group", "aria-label": "Show the data as" },
       FORMS.map((name) => el("button", { "aria-pressed": name === present ? "true" : "false",
         disabled: name === "JSON" && json === null, onclick: () => { form = name; again(); } }, name)),
       el("span", { class: "note" }, bytes(told.bytes),
         data.length < told.bytes && `, the first ${bytes(data.length)} are shown`)),
-    told.bytes > 0 && el("pre", { tabindex: "0", class: "data" },
-      before !== null && text !== null && present !== "Hex" ? changed(parsed(before) ?? before, written) : written),
+    told.bytes > 0 && el("pre", { tabindex: "0", class: `data ${present}` },
+      before !== null && text !== null && present !== "Hex" ? changed((present === "JSON" && parsed(before)) || before, written) : written),
     el("dl", { class: "stat" }, rows.map(([name, value, zxid]) => [
-      el("dt", {}, name), el("dd", {}, String(value), zxid && el("span", { class: "note" }, ` zxid ${zxid}`))])),
+      el("dt", {}, name), el("dd", {}, value, " ", zxid && el("span", { class: "note" }, `zxid\u00a0${zxid}`))])),
     el("h2", {}, "ACL"),
     el("ul", { class: "path acl" }, told.acl.map((each) => el("li", {}, el("b", {}, each.may), ` ${each.who}`))),
   ];
 }
 
-const decoded = (data) => {
+// Return data as text; null if it is binary. The last character of cut data may be incomplete.
+const decoded = (data, isCut = false) => {
   try {
-    const text = new TextDecoder("utf-8", { fatal: true }).decode(data);
-    return /[\x00-\x08\x0e-\x1f]/.test(text) ? null : text;
+    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data, { stream: isCut });
+    return text.includes("\0") ? null : text;
   } catch {
     return null;
   }
 };
 
-// JSON as people read it; null for what is none, and for what JavaScript would change, as long numbers.
+// Indent JSON. Return null for other text, and for JSON that JavaScript would alter, such as long numbers.
 const parsed = (text) => {
   try {
     const value = JSON.parse(text);
@@ -179,15 +180,16 @@ const parsed = (text) => {
 
 function hex(data) {
   const lines = [];
-  for (let at = 0; at < data.length; at += 16) {
-    const line = [...data.subarray(at, at + 16)];
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${line.map((byte) => byte.toString(16).padStart(2, "0")).join(" ").padEnd(47)}  ${
+  const width = innerWidth < 720 ? 8 : 16;
+  for (let at = 0; at < data.length; at += width) {
+    const line = [...data.subarray(at, at + width)];
+    lines.push(`${at.toString(16).padStart(4, "0")}  ${line.map((byte) => byte.toString(16).padStart(2, "0")).join(" ").padEnd(3 * width - 1)}  ${
       line.map((byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : ".")).join("")}`);
   }
   return lines.join("\n");
 }
 
-// The lines of the newest data, with those marked that came since the znode is shown, and those that went.
+// Mark the lines that came and went while the znode was on the screen.
 function changed(before, now) {
   const [old, young] = [before.split("\n"), now.split("\n")];
   let start = 0;

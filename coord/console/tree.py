@@ -1,18 +1,19 @@
-"""The tree, page by page, as who asks may read it.
+"""The console's view of the tree, as one user may read it.
 
-The rules are those of the client protocol: what needs a permission there needs it here. Whoever
-shows no password is anybody; no address counts, for the admin address is no client's. A search
-(`coord.console.search`) has the same rules.
+ACLs apply as in the client protocol. A user without a password is `world:anyone`. The scheme `ip`
+matches nobody, because a proxy or a tunnel often stands before the admin address.
 """
 
 from base64 import b64encode
+from contextlib import closing
 from typing import Any, Final
 
 import attrs
 
 from coord import jute
-from coord.console.answers import NotShownError
+from coord.console.answers import NotShownError, in_hex
 from coord.operations.queries import next_slice
+from coord.operations.slices import SLICE_NAMES
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
@@ -33,7 +34,6 @@ from coord.wire.records import Id
 CHILDREN_SHOWN: Final = 100
 DATA_SHOWN: Final = 64 << 10
 IN_HEX: Final = frozenset({"czxid", "mzxid", "pzxid", "ephemeral_owner"})
-"""Fields of a Stat that are too long for a number of JavaScript."""
 LETTERS: Final = {
     Permission.READ: "r",
     Permission.WRITE: "w",
@@ -44,9 +44,9 @@ LETTERS: Final = {
 
 
 def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
-    """Return who asks, by `digest user:password`, as ZooKeeper's admin commands take it.
+    """Return the identities in a header `digest user:password`, the form that ZooKeeper takes.
 
-    Where clients must show who they are, so must who reads the tree here.
+    `require_auth` applies as it does to clients.
     """
     identities: tuple[Id, ...] = ()
     if authorization:
@@ -62,56 +62,59 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
                 algorithms=settings.digest_algorithms,
             )
         except AuthFailed:
-            raise NotShownError(401, "Authorization is to be: digest user:password") from None
+            raise NotShownError(401, "write the Authorization as: digest user:password") from None
     demanded = replica.settings.limits.require_auth
     if demanded and not any(each.scheme in demanded for each in identities):
         raise NotShownError(
-            401, f"this replica answers who is known by {' or '.join(sorted(demanded))}"
+            401, f"this replica requires a login by {' or '.join(sorted(demanded))}"
         )
     return identities
 
 
 @attrs.frozen
 class VisibleTree:
-    """The tree for one who asks."""
+    """The tree as one user may read it."""
 
     store: Store
     identities: tuple[Id, ...]
 
-    def znode(self, path: str, after: str) -> dict[str, Any]:
-        """Describe a znode, with the children whose names follow `after`, the first of them."""
+    def znode(self, path: str, after: str, *, is_whole: bool = False) -> dict[str, Any]:
+        """Describe a znode, with the first children whose names follow `after`."""
         key = key_of(path)
-        record = self.store.get(key)
-        if record is None:
-            raise NotShownError(404, f"there is no {path}")
-        if not self.may_read(record):
-            raise NotShownError(403, f"to read {path} takes a user who may")
-        names, has_all = self.names(key)
+        record = self.record(key)
+        names, has_all = first_names(self.store, key)
         rest = [name for name in names if name > after.encode()]
+        data = znode.data_of(record) if is_whole else znode.data_of(record, DATA_SHOWN)
         return {
             "path": text_of(key),
             **self._described(record),
+            "data": b64encode(data).decode(),
             "children": [self._child(key, name) for name in rest[:CHILDREN_SHOWN]],
             "has_more": len(rest) > CHILDREN_SHOWN,
             "has_all": has_all,
         }
 
+    def record(self, path: bytes) -> bytes:
+        """Return a znode's record; raises NotShownError if it is missing or its ACL forbids it."""
+        record = self.store.get(path)
+        if record is None:
+            raise NotShownError(404, f"{text_of(path)} does not exist")
+        if not self.may_read(record):
+            raise NotShownError(403, f"sign in as a user who may read {text_of(path)}")
+        return record
+
+    def readable(self, path: bytes) -> bytes | None:
+        """Return a znode's record; None if it is missing or its ACL forbids it."""
+        record = self.store.get(path)
+        return record if record is not None and self.may_read(record) else None
+
     def may_read(self, record: bytes) -> bool:
-        """Tell whether who asks may read a znode."""
+        """Tell whether the user may read a znode."""
         return may_read(znode.acl_of(record), self.identities)
 
-    def names(self, path: bytes) -> tuple[list[bytes], bool]:
-        """Return the names of the children in their order; of very many, some; whether all."""
-        listing = self.store.listing(path)
-        try:
-            names = next_slice(listing)
-            return sorted(names), not listing.take(1)
-        finally:
-            listing.close()
-
     def _child(self, parent: bytes, name: bytes) -> dict[str, Any]:
-        record = self.store.get(child_of(parent, name))
-        if record is None or not self.may_read(record):
+        record = self.readable(child_of(parent, name))
+        if record is None:
             return {"name": text_of(name), "children": None, "bytes": None, "kind": ""}
         return {
             "name": text_of(name),
@@ -121,23 +124,37 @@ class VisibleTree:
         }
 
     def _described(self, record: bytes) -> dict[str, Any]:
-        acl, stat, data = znode.acl_of(record), znode.stat_of(record), znode.data_of(record)
+        acl, stat = znode.acl_of(record), znode.stat_of(record)
         is_admin = permits(acl, self.identities, int(Permission.ADMIN))
         entries = jute.decode_all(AclList, acl if is_admin else masked_acl(acl)).acls or ()
         return {
             "kind": NodeKind(record[znode.KIND_AT]).name.lower(),
             "ttl_ms": znode.ttl_of(record),
             "stat": {
-                name: f"0x{value & (1 << 64) - 1:x}" if name in IN_HEX else value
+                name: in_hex(value) if name in IN_HEX else value
                 for name, value in attrs.asdict(stat).items()
             },
             "acl": [
                 {"who": f"{each.id.scheme}:{each.id.id}", "may": _letters(each.perms)}
                 for each in entries
             ],
-            "data": b64encode(data[:DATA_SHOWN]).decode(),
-            "bytes": len(data),
+            "bytes": znode.data_length_of(record),
+            "revision": revision_of(record),
         }
+
+
+def first_names(store: Store, path: bytes, count: int = SLICE_NAMES) -> tuple[list[bytes], bool]:
+    """Return up to `count` names of a znode's children, sorted, and whether those are all."""
+    if store.get(path) is None:
+        return [], True
+    with closing(store.listing(path)) as listing:
+        return sorted(next_slice(listing, count)), not listing.take(1)
+
+
+def revision_of(record: bytes) -> str:
+    """Return a word that differs after each change of a znode's data, and for each incarnation."""
+    stat = znode.stat_of(record)
+    return f"{stat.czxid:x}-{stat.mzxid:x}-{stat.version}"
 
 
 def _letters(permissions: int) -> str:
@@ -145,10 +162,10 @@ def _letters(permissions: int) -> str:
 
 
 def key_of(path: str) -> bytes:
-    """A path as it is stored; one may leave the first slash out, and add one to the end."""
+    """Return a path as it is stored. The first slash is optional, and so is one at the end."""
     return ROOT + path.encode().strip(ROOT)
 
 
 def text_of(path: bytes) -> str:
-    """A path or a name as it is shown."""
+    """Return a path, a name or data as text."""
     return path.decode(errors="replace")

@@ -35,7 +35,7 @@ _FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
 
 @attrs.frozen
 class AdminRequest:
-    """What a GET asks for."""
+    """One HTTP request."""
 
     path: str
     """Without the query."""
@@ -45,6 +45,14 @@ class AdminRequest:
     """Value of the header of that name."""
     is_probe: bool = False
     """Whether only the status is wanted, as by OPTIONS: no figures are reset."""
+    body: bytes | None = None
+    """None unless it is a POST."""
+    content_type: str = ""
+    host: str = ""
+    origin: str = ""
+    """The headers of these names."""
+    peer: str = ""
+    """The sender's `host:port`."""
 
 
 @attrs.frozen

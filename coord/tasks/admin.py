@@ -1,16 +1,16 @@
 """The admin address: HTTP/1.1 for people, monitoring and health checks.
 
-Imported only where one is configured. Everything is bounded: connections, the size of a request's
-head, the time a request may take to come and its response to be taken. All that a request changes
-is from when some figures for people count.
+It is imported only where one is configured. It bounds the number of connections, the size of a
+request, and the time for receiving a request and for sending its response.
 """
 
 import re
 import socket
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import closing, suppress
 from email.utils import formatdate
 from http import HTTPStatus
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 import attrs
 import h11
@@ -18,25 +18,37 @@ import trio
 
 from coord.status.admin_pages import AdminRequest, Page
 from coord.tasks.faults import FAILED_ANSWER, Containment
+from coord.wire.address import Address
 
 CONNECTIONS_MAX: Final = 32
-"""At once. Each takes a descriptor, and some memory. One more takes the place of that which has
-asked for nothing for the longest time: whoever keeps connections, or begins requests and does not
-end them, must not keep out a health check, or its watcher would end a good replica."""
+"""A further connection replaces the one that has been idle longest. Otherwise idle or slow clients
+could keep a health check out, and its supervisor would restart a healthy replica."""
 HEAD_BYTES_MAX: Final = 16 << 10
 """Of a request line and its headers."""
+BODY_BYTES_MAX: Final = 3 << 19
+"""Room for a znode of 1 MiB in base64."""
 REQUEST_S: Final = 60.0
-"""A connection on which no whole request comes for so long is closed: pollers keep theirs."""
+"""A connection is closed after so long without a complete request. Pollers keep theirs."""
 RESPONSE_S: Final = 10.0
 """A client that takes its response slower than this is cut off."""
 RECEIVE_BYTES: Final = 4096
 METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
 _ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
-"""What stands before the path of a request that names a whole URL."""
+"""Precedes the path in a request that names a whole URL."""
 
-Steps = Generator[None, None, Page]
-"""Makes a page that takes a while: others get their turn after each step."""
+T = TypeVar("T")
+
+
+async def in_turns(steps: Generator[None, None, T]) -> T:
+    """Return a generator's result; other tasks run between its steps."""
+    with closing(steps):
+        while True:
+            await trio.lowlevel.checkpoint()
+            try:
+                next(steps)
+            except StopIteration as end:
+                return cast("T", end.value)
 
 
 class Admin:
@@ -45,17 +57,20 @@ class Admin:
     def __init__(
         self,
         sockets: list[socket.socket],
-        answer: Callable[[AdminRequest], Page | Steps],
+        answer: Callable[[AdminRequest], Page | Awaitable[Page]],
         complain: Callable[[str], None] = lambda _line: None,
+        *,
+        takes_posts: bool = False,
     ) -> None:
         """The sockets listen already; `answer` gets each request for a page."""
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets
         ]
         self._answer = answer
+        self._methods = (*METHODS, b"POST") if takes_posts else METHODS
         self._containment = Containment(complain)
         self._open: dict[trio.CancelScope, None] = {}
-        """The connections, who asked last at the end."""
+        """The connections, the idlest first."""
 
     async def serve(self) -> None:
         """Serve until cancelled."""
@@ -77,20 +92,20 @@ class Admin:
                 self._open.pop(scope, None)
 
     async def _answer_all(self, stream: trio.SocketStream, scope: trio.CancelScope) -> None:
-        """Answer one request after the other until either side has had enough."""
+        """Answer one request after the other until either side closes."""
         protocol = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         while True:
             page: Page | None = None
             method = b"GET"
             with trio.move_on_after(REQUEST_S):
                 try:
-                    request = await self._next_request(stream, protocol)
+                    request, body = await self._next_request(stream, protocol)
                 except h11.RemoteProtocolError as error:
                     page = Page(error.error_status_hint, "text/plain", f"{error}\n".encode())
                 else:
                     if request is not None:
                         method = request.method
-                        page = await self._page_or_failure(request)
+                        page = await self._page_or_failure(request, _asked(request, body, stream))
             if page is None:
                 return
             self._open[scope] = self._open.pop(scope, None)
@@ -102,53 +117,38 @@ class Admin:
                 await _part(stream)
             return
 
-    async def _page_or_failure(self, request: h11.Request) -> Page:
-        with self._containment:
-            return await self._page(request)
-        return Page(500, "text/plain", FAILED_ANSWER)
-
-    async def _page(self, request: h11.Request) -> Page:
-        if request.method not in METHODS:
+    async def _page_or_failure(self, request: h11.Request, asked: AdminRequest) -> Page:
+        if request.method not in self._methods:
             return Page(405, "text/plain", b"only GET, HEAD and OPTIONS\n", ALLOW)
-        if request.method != b"OPTIONS":
-            return await self._content(request)
-        # HAProxy checks health with OPTIONS unless told otherwise: it gets the page's status.
-        page = Page(200, "text/plain", b"")
-        if request.target != b"*":
-            page = await self._content(request)
-        return attrs.evolve(page, body=b"", headers=(*page.headers, *ALLOW))
-
-    async def _content(self, request: h11.Request) -> Page:
-        path, _, query = _ORIGIN.sub("", request.target.decode("latin-1")).partition("?")
-        credentials = (value for name, value in request.headers if name == b"authorization")
-        answer = self._answer(
-            AdminRequest(path or "/", query, next(credentials, b""), request.method == b"OPTIONS")
-        )
-        while not isinstance(answer, Page):
-            await trio.lowlevel.checkpoint()
-            try:
-                next(answer)
-            except StopIteration as end:
-                return cast("Page", end.value)
-        return answer
+        with self._containment:
+            is_general = asked.is_probe and request.target == b"*"
+            answer = Page(200, "text/plain", b"") if is_general else self._answer(asked)
+            page = answer if isinstance(answer, Page) else await answer
+            if asked.is_probe:  # HAProxy checks health with OPTIONS: it gets the page's status
+                return attrs.evolve(page, body=b"", headers=(*page.headers, *ALLOW))
+            return page
+        return Page(500, "text/plain", FAILED_ANSWER)
 
     async def _next_request(
         self, stream: trio.SocketStream, protocol: h11.Connection
-    ) -> h11.Request | None:
-        """Read one request, and its body, if it may have one; None when no more come."""
+    ) -> tuple[h11.Request | None, bytes]:
+        """Read one request and its body; None when no more come."""
         request: h11.Request | None = None
+        body = bytearray()
         while True:
             event = protocol.next_event()
             if event is h11.NEED_DATA:
                 protocol.receive_data(await stream.receive_some(RECEIVE_BYTES))
             elif isinstance(event, h11.Request):
                 request = event
-                if request.method not in METHODS:
-                    return request
-            elif isinstance(event, h11.EndOfMessage):
-                return request
-            elif not isinstance(event, h11.Data):
-                return None
+                if request.method not in self._methods:
+                    return request, b""
+            elif isinstance(event, h11.Data):
+                body += event.data
+                if len(body) > BODY_BYTES_MAX:
+                    raise h11.RemoteProtocolError(f"a body has up to {BODY_BYTES_MAX} bytes", 413)
+            else:
+                return request if isinstance(event, h11.EndOfMessage) else None, bytes(body)
 
     async def _send(
         self, stream: trio.SocketStream, protocol: h11.Connection, page: Page, *, with_body: bool
@@ -171,8 +171,27 @@ class Admin:
         await stream.send_all(b"".join([protocol.send(part) or b"" for part in parts]))
 
 
+def _asked(request: h11.Request, body: bytes, stream: trio.SocketStream) -> AdminRequest:
+    path, _, query = _ORIGIN.sub("", request.target.decode("latin-1")).partition("?")
+    headers, peer = dict(reversed(request.headers)), ""
+    with suppress(OSError):  # the client has gone
+        host, port = stream.socket.getpeername()[:2]
+        peer = str(Address(host.removeprefix("::ffff:"), port))
+    return AdminRequest(
+        path or "/",
+        query,
+        headers.get(b"authorization", b""),
+        is_probe=request.method == b"OPTIONS",
+        body=body if request.method == b"POST" else None,
+        content_type=headers.get(b"content-type", b"").decode("latin-1"),
+        host=headers.get(b"host", b"").decode("latin-1"),
+        origin=headers.get(b"origin", b"").decode("latin-1"),
+        peer=peer,
+    )
+
+
 async def _part(stream: trio.SocketStream) -> None:
-    """Say that no more comes, and hear the client out: a reset could overtake the response."""
+    """End the output, then read what the client still sends: a reset could overtake it."""
     await stream.send_eof()
     for _ in range(HEAD_BYTES_MAX // RECEIVE_BYTES):
         if not await stream.receive_some(RECEIVE_BYTES):

@@ -1,103 +1,146 @@
-"""Asks the other replicas how they are, as long as somebody looks at the console.
+"""Asks the other replicas for their figures and their clients, when a console needs them.
 
-They are asked as monitoring asks them, by a four-letter word at their client addresses: over TLS
-where this replica has no other entrance either. One that does not answer is shown as the leader
-sees it.
+It sends four-letter words to their client addresses, which every release answers. It uses TLS if
+this replica takes clients only over TLS.
 """
 
+import math
+import re
 import ssl
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
 
 import trio
 
 from coord.consensus.configuration import EnsembleMember
-from coord.console.ensemble import LAG, Figures
+from coord.console.ensemble import FIGURES, OtherReplicas, row_of
+from coord.console.sessions import NAMES_AT_ONCE, Whereabouts
 from coord.replica.replica import Replica
 from coord.tasks.sockets import UnknownNameError, connect
 from coord.wire.address import Address, certified_name
 
-ASK_EVERY_S: Final = 1.0
-WANTED_FOR_S: Final = 5.0
-"""So long after the last look they are asked on."""
-ANSWER_WITHIN_S: Final = 1.0
-ANSWER_BYTES_MAX: Final = 64 << 10
+ROWS_FRESH_S: Final = 0.8
+CLIENTS_FRESH_S: Final = 1.8
+"""So long an answer serves all open pages, which fetch every 1 s and 2 s."""
+ANSWER_WITHIN_S: Final = 2.0
+ANSWER_BYTES_MAX: Final = 4 << 20
+"""Enough for the list of 40,000 clients."""
+TELL_AGAIN_S: Final = 60.0
+"""An older release takes `tell` for nonsense. It gets `mntr` for so long."""
+_CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
+_NUMBERS: Final = {*FIGURES.values(), "coord_epoch", "coord_leader", "coord_applied_index"}
+
+T = TypeVar("T")
 
 
 class Neighbours:
-    """What the others said last."""
+    """Keeps `answers` fresh. Nobody is asked while nobody looks at the console."""
 
     def __init__(
         self, replica: Replica, context: Callable[[], ssl.SSLContext | None] = lambda: None
     ) -> None:
-        """`context` gives what the next connections are encrypted with; None: nothing is."""
+        """`context` gives the TLS context for the next connections; None: no TLS."""
         self._replica = replica
         self._context = context
-        self._told: dict[int, Figures] = {}
-        self._wanted = trio.Event()
-        self._wanted_until = 0.0
+        self.answers = OtherReplicas()
+        self._rows_lock, self._clients_lock = trio.Lock(), trio.Lock()
+        self._rows_until = self._clients_until = -math.inf
+        self._older_until: dict[int, float] = {}
 
-    def look(self) -> Mapping[int, Figures]:
-        """Return the figures of each that has answered; ask for newer ones."""
-        self._wanted_until = trio.current_time() + WANTED_FOR_S
-        self._wanted.set()
-        return self._told
+    async def ask_for_rows(self) -> None:
+        """Get the figures of each replica, unless they are fresh."""
+        async with self._rows_lock:
+            if trio.current_time() >= self._rows_until:
+                committed = self._replica.node.commit_index
+                self.answers.rows = await self._ask_all(self._row)
+                self.answers.committed = committed
+                self._rows_until = trio.current_time() + ROWS_FRESH_S
 
-    async def keep_asking(self) -> None:
-        """Ask all of them while that is wanted."""
-        while True:
-            await self._wanted.wait()
-            told: dict[int, Figures] = {}
-            committed, context = self._replica.node.commit_index, self._context()
-            async with trio.open_nursery() as nursery:
-                for member in self._members():
-                    nursery.start_soon(_ask, member, context, committed, told)
-            self._told = told
-            await trio.sleep(ASK_EVERY_S)
-            if trio.current_time() > self._wanted_until:
-                self._told = {}
-                self._wanted = trio.Event()
+    async def ask_for_clients(self) -> None:
+        """Get the connections of each replica, unless they are fresh."""
+        async with self._clients_lock:
+            if trio.current_time() >= self._clients_until:
+                lists = await self._ask_all(self._clients)
+                clients: dict[int, Whereabouts] = {}
+                for each in lists.values():
+                    clients |= each or {}
+                others = self._replica.node.membership.others
+                self.answers.clients = clients
+                self.answers.unlisted = [each for each in others if lists.get(each) is None]
+                self._clients_until = trio.current_time() + CLIENTS_FRESH_S
 
-    def _members(self) -> list[EnsembleMember]:
+    async def _ask_all(self, ask: Callable[[EnsembleMember], Awaitable[T]]) -> dict[int, T]:
+        answers: dict[int, T] = {}
+
+        async def note(member: EnsembleMember) -> None:
+            answers[member.id] = await ask(member)
+
         configuration = self._replica.node.configuration
-        members = () if configuration is None else configuration.members
-        return [each for each in members if each.id != self._replica.id and each.client_address]
+        async with trio.open_nursery() as nursery:
+            for member in () if configuration is None else configuration.members:
+                if member.id != self._replica.id and member.client_address:
+                    nursery.start_soon(note, member)
+        return answers
+
+    async def _row(self, member: EnsembleMember) -> dict[str, str]:
+        now = trio.current_time()
+        is_older = now < self._older_until.get(member.id, now)
+        try:
+            row = {} if is_older else row_of(await self._ask(member, b"tell"))
+            if not row:
+                row = row_of(await self._ask(member, b"mntr"))
+                if row and not is_older:
+                    self._older_until[member.id] = now + TELL_AGAIN_S
+        except ConnectionError as error:
+            row = {"fault": str(error)}
+        else:
+            has_numbers = all(row[key].isdecimal() for key in _NUMBERS & row.keys())
+            if row.get("coord_replica") != str(member.id) or not has_numbers:
+                row = {"fault": "the answer there is not this replica's"}
+            elif count := row.get(FIGURES["clients"]):
+                row[FIGURES["clients"]] = str(int(count) - 1)  # this connection is no client
+        return row | {"address": member.client_address}
+
+    async def _clients(self, member: EnsembleMember) -> dict[int, Whereabouts] | None:
+        try:
+            answer = await self._ask(member, b"cons")
+        except ConnectionError:
+            return None
+        if answer != b"\n" and not answer.endswith(b")\n\n"):
+            return None  # it does not serve, its file does not allow the word, or the list is cut
+        clients = {}
+        for place, found in enumerate(_CONNECTION.finditer(answer), 1):
+            address = found[1].decode(errors="replace")
+            clients[int(found[3], 16)] = Whereabouts(member.id, address, int(found[2]))
+            if place % NAMES_AT_ONCE == 0:
+                await trio.lowlevel.checkpoint()
+        return clients
+
+    async def _ask(self, member: EnsembleMember, word: bytes) -> bytes:
+        """Return the answer to a word, b"" after a reset; raises ConnectionError."""
+        answer = bytearray()
+        with trio.move_on_after(ANSWER_WITHIN_S):
+            try:
+                stream = await _connected(member, self._context())
+            except (OSError, ValueError, UnknownNameError) as error:
+                raise ConnectionError(str(error)) from None
+            async with stream:
+                with suppress(trio.BrokenResourceError):
+                    await stream.send_all(word + b"\n")
+                    while len(answer) < ANSWER_BYTES_MAX and (piece := await stream.receive_some()):
+                        answer += piece
+            return bytes(answer)
+        raise ConnectionError(f"no answer within {ANSWER_WITHIN_S:g} s")
 
 
 async def _connected(member: EnsembleMember, context: ssl.SSLContext | None) -> trio.abc.Stream:
-    """Connect as a client does; a replica's certificate names the host that others dial."""
-    address = Address.parse(member.client_address)
-    sock = await connect(address)
+    """Connect as a client does. A replica's certificate names the host of its peer address."""
+    sock = await connect(Address.parse(member.client_address))
     if sock is None:
-        raise ConnectionError(f"nobody answers at {address}")
+        raise ConnectionError("connection refused, or no route")
     stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
     if context is None:
         return stream
     host = certified_name(Address.parse(member.peer_address).host)
     return trio.SSLStream(stream, context, server_hostname=host, https_compatible=True)
-
-
-async def _ask(
-    member: EnsembleMember,
-    context: ssl.SSLContext | None,
-    committed: int,
-    told: dict[int, Figures],
-) -> None:
-    """Take note of what a replica says; it lags behind by what it lacks of what was committed."""
-    answer = b""
-    with trio.move_on_after(ANSWER_WITHIN_S):
-        try:
-            async with await _connected(member, context) as stream:
-                await stream.send_all(b"tell\n")
-                while len(answer) < ANSWER_BYTES_MAX and (piece := await stream.receive_some()):
-                    answer += piece
-        except (OSError, ValueError, UnknownNameError, trio.BrokenResourceError):
-            return
-        rows = (line.partition("\t") for line in answer.decode(errors="replace").splitlines())
-        figures = {
-            key.removeprefix("zk_"): int(value) if value.isdecimal() else value
-            for key, _tab, value in rows
-        }
-        applied = figures.get("coord_applied_index")
-        if figures.get("coord_replica") == member.id and isinstance(applied, int):
-            told[member.id] = {**figures, LAG: max(0, committed - applied)}

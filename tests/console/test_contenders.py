@@ -18,9 +18,11 @@ HEX, UUID = "0" * 32, "00000000-0000-0000-0000-000000000000"
         (f"_c_{HEX}-lock-0000000007", "go-zookeeper"),
         (f"{HEX}-{1:016x}__lock__0000000007", None),  # an alias
         (f"{HEX}-{1:016x}-latch-0000000007", None),
+        ("lock-0000000007", ""),  # as in ZooKeeper's manual
+        (f"{HEX}-0000000007", None),  # a claim in a work queue
         ("host-1", None),
     ],
 )
 def test_a_contender_is_known_by_its_name_and_nothing_else_is_one(name, library):
-    found = contender(name)
-    assert (found and (found[0], found[3])) == (library and (7, library))
+    found = contender(name.encode())
+    assert (found and (found.number, found.library)) == (None if library is None else (7, library))

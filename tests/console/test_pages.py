@@ -8,6 +8,8 @@ from urllib.parse import urlencode
 import attrs
 import pytest
 
+from coord.console.editing import EditingRules
+from coord.console.ensemble import OtherReplicas
 from coord.console.pages import FILES, Console
 from coord.replica.driver import ClientLimits
 from coord.state.permissions import digest_id
@@ -22,14 +24,17 @@ from tests.replica.ensemble import ServedEnsemble
 BOBS = (Acl(31, Id("digest", digest_id(b"bob:secret"))),)
 
 
-def console(ensemble, number):
+def console(ensemble, number, others=None):
     replica = ensemble[number].replica
     return Console(
         replica,
         lambda: status_of(replica),
-        dict,
+        others or OtherReplicas(),
         lambda name: name.encode(),
         lambda seed: random.Random(seed).randint,
+        clocks=ensemble[number],
+        rules=EditingRules(),
+        events=(),
     )
 
 
@@ -113,7 +118,7 @@ def test_where_one_is_gone_the_next_would_stop_the_writes():
     ensemble.run(100)
     members = Visitor(console(ensemble, ensemble.leader)).told("ensemble")["members"]
     without = {member["id"]: member["without"] for member in members}
-    assert without[gone] == "Its vote is away already: nothing more would stop."
+    assert without[gone] == "Its vote is missing already: nothing more would stop."
     assert without[other].startswith("Writes stop: start replica ")
 
 
@@ -158,7 +163,7 @@ def test_a_search_finds_names_in_any_case_and_goes_on_where_it_ended(anybody, mo
 
 def test_a_lock_is_told_with_who_holds_it_and_waits_and_a_session_with_what_ends(anybody):
     (queue,) = anybody.told("locks")["queues"]
-    assert (queue["path"], queue["what"], queue["holders"]) == ("/locks", "lock", 1)
+    assert (queue["path"], queue["what"], queue["holders"]) == ("/locks", "lock or election", 1)
     assert [each["says"] for each in queue["contenders"]] == ["host", "host"]
     assert {each["library"] for each in queue["contenders"]} == {"kazoo"}
     (session,) = anybody.told("sessions")["sessions"]

@@ -8,17 +8,28 @@ import pytest
 import trio
 
 from coord.status.admin_pages import AdminRequest, Page
-from coord.tasks.admin import CONNECTIONS_MAX, HEAD_BYTES_MAX, REQUEST_S, Admin, Steps
+from coord.tasks.admin import (
+    BODY_BYTES_MAX,
+    CONNECTIONS_MAX,
+    HEAD_BYTES_MAX,
+    REQUEST_S,
+    Admin,
+    in_turns,
+)
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
 LAST = GET.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
 
 
-def answer(request: AdminRequest) -> Page | Steps:
-    return in_steps() if request.path == "/slow" else Page(200, "text/plain", b"this is /x")
+def answer(request: AdminRequest):
+    if request.body is not None:
+        return Page(200, "text/plain", b"%d bytes" % len(request.body))
+    return (
+        in_turns(in_steps()) if request.path == "/slow" else Page(200, "text/plain", b"this is /x")
+    )
 
 
-def in_steps() -> Steps:
+def in_steps():
     yield
     yield
     return Page(200, "text/plain", b"in the end")
@@ -126,3 +137,17 @@ async def test_a_client_that_sends_no_whole_request_is_closed_in_time(address, a
         await stream.send_all(GET[:10])
         assert await stream.receive_some() == b""
     assert trio.current_time() - begun <= REQUEST_S + 1
+
+
+async def test_a_post_is_taken_only_where_it_is_allowed_and_its_body_is_bounded(address, nursery):
+    def post(size):
+        head = b"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
+        return head % size + bytes(size)
+
+    assert (await ask(address, post(1))).startswith(b"HTTP/1.1 405 ")
+    sock = socket.create_server(("127.0.0.1", 0))
+    sock.setblocking(False)
+    nursery.start_soon(Admin([sock], answer, takes_posts=True).serve)
+    longest = await ask(sock.getsockname(), post(BODY_BYTES_MAX))
+    assert longest.endswith(b"%d bytes" % BODY_BYTES_MAX)
+    assert (await ask(sock.getsockname(), post(BODY_BYTES_MAX + 1))).startswith(b"HTTP/1.1 413 ")

@@ -7,23 +7,28 @@ import pytest
 import trio
 
 from coord.consensus.configuration import EnsembleMember, MemberRole
-from coord.console.ensemble import LAG
 from coord.credentials import Contexts, contexts
-from coord.tasks.neighbours import WANTED_FOR_S, Neighbours
+from coord.tasks import neighbours as module
+from coord.tasks.neighbours import Neighbours
 from tests.certificates import Authority
+
+ROW = b"zk_coord_replica\t2\nzk_coord_applied_index\t7\nzk_server_state\tfollower\n"
+CLIENTS = (
+    b" /[::1]:40[1](queued=0,recved=0,sent=0)\n"
+    b" /[::1]:41[1](queued=0,recved=5,sent=5,sid=0x2f,lop=11,to=4000)\n\n"
+)
 
 
 class Answering:
-    """The client address of replica 2, which counts how often it is asked."""
+    """The client address of replica 2; it closes the connection at a word that it does not know."""
 
-    def __init__(self, answer: bytes) -> None:
-        self.answer = answer
-        self.asked = 0
+    def __init__(self, **answers: bytes) -> None:
+        self.answers = answers
+        self.asked: list[str] = []
 
     async def __call__(self, stream: trio.SocketStream) -> None:
-        assert await stream.receive_some() == b"tell\n"
-        self.asked += 1
-        await stream.send_all(self.answer)
+        self.asked.append(word := (await stream.receive_some()).decode().strip())
+        await stream.send_all(self.answers.get(word, b""))
 
 
 async def neighbours_of(
@@ -38,45 +43,62 @@ async def neighbours_of(
     port = getattr(listener, "transport_listener", listener).socket.getsockname()[1]
     places = "localhost:1", f"127.0.0.1:{port}"
     members = [EnsembleMember(number, number, MemberRole.VOTER, *places) for number in (1, 2)]
-    node = SimpleNamespace(configuration=SimpleNamespace(members=members), commit_index=9)
-    neighbours = Neighbours(SimpleNamespace(id=1, node=node), lambda: tls and tls.peer_dialer)
-    nursery.start_soon(neighbours.keep_asking)
-    return neighbours
+    node = SimpleNamespace(
+        configuration=SimpleNamespace(members=members),
+        commit_index=9,
+        membership=SimpleNamespace(others=(2,)),
+    )
+    return Neighbours(SimpleNamespace(id=1, node=node), lambda: tls and tls.peer_dialer)
 
 
-async def heard(neighbours: Neighbours) -> dict:
-    with trio.fail_after(60):
-        while not neighbours.look():  # noqa: ASYNC110 - it tells nobody when it has heard
-            await trio.sleep(0.01)
-    return dict(neighbours.look())
+@pytest.fixture(autouse=True)
+def _patience(monkeypatch):
+    monkeypatch.setattr(module, "ANSWER_WITHIN_S", 60)
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
-async def test_the_others_are_asked_how_they_are(nursery, tmp_path, is_encrypted):
+async def test_all_pages_share_one_answer(nursery, tmp_path, monkeypatch, is_encrypted):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 60)
     tls = contexts(Authority(tmp_path).files("replica", "localhost")) if is_encrypted else None
-    told = b"zk_coord_replica\t2\nzk_coord_applied_index\t7\nzk_server_state\tfollower\n"
-    found = await heard(await neighbours_of(Answering(told), nursery, tls))
-    assert found.keys() == {2}
-    assert (found[2][LAG], found[2]["server_state"]) == (2, "follower")
+    neighbours = await neighbours_of(answering := Answering(tell=ROW), nursery, tls)
+    async with trio.open_nursery() as pages:
+        for _ in range(3):
+            pages.start_soon(neighbours.ask_for_rows)
+    assert (answering.asked, neighbours.answers.committed) == (["tell"], 9)
+    assert neighbours.answers.rows[2]["server_state"] == "follower"
 
 
-async def test_nobody_is_asked_while_nobody_looks(nursery, autojump_clock):
-    answering = Answering(b"zk_coord_replica\t2\nzk_coord_applied_index\t9\n")
-    neighbours = await neighbours_of(answering, nursery)
-    await trio.sleep(60)
-    assert answering.asked == 0
-    await heard(neighbours)
-    await trio.sleep(2 * WANTED_FOR_S)
-    asked = answering.asked
-    await trio.sleep(60)
-    assert answering.asked == asked
+async def test_an_older_release_gets_mntr_and_is_not_pestered_with_tell(nursery, monkeypatch):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(mntr=ROW), nursery)
+    for _ in range(2):
+        await neighbours.ask_for_rows()
+        assert neighbours.answers.rows[2]["coord_applied_index"] == "7"
+    assert answering.asked == ["tell", "mntr", "mntr"]
 
 
-async def test_who_does_not_say_that_it_is_the_replica_tells_nothing(nursery):
-    another = b"zk_coord_replica\t3\nzk_coord_applied_index\t9\n"
-    answering = [Answering(answer) for answer in (b"", b"\xff\n", another)]
-    neighbours = [await neighbours_of(each, nursery) for each in answering]
-    with trio.fail_after(60):
-        while min(each.asked for each in answering) < 2:
-            assert [each.look() for each in neighbours] == [{}] * 3
-            await trio.sleep(0.01)
+@pytest.mark.parametrize(
+    "answer", [b"", b"\xff\n", ROW.replace(b"2", b"3"), ROW.replace(b"7", b"x")]
+)
+async def test_an_answer_that_is_not_the_replicas_replaces_its_figures(
+    nursery, monkeypatch, answer
+):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(tell=ROW), nursery)
+    await neighbours.ask_for_rows()
+    answering.answers = {"tell": answer}
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2].keys() == {"address", "fault"}
+
+
+async def test_clients_are_known_only_while_their_replica_lists_them(nursery, monkeypatch):
+    monkeypatch.setattr(module, "CLIENTS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(), nursery)
+    for answer, clients, unlisted in (
+        (CLIENTS, {0x2F: (2, "[::1]:41", 5)}, []),
+        (b"cons is not executed because it is not in the whitelist.\n", {}, [2]),
+        (b"\n", {}, []),
+    ):
+        answering.answers = {"cons": answer}
+        await neighbours.ask_for_clients()
+        assert (neighbours.answers.clients, neighbours.answers.unlisted) == (clients, unlisted)

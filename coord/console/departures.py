@@ -1,0 +1,107 @@
+"""Dates the holds of locks. A hold begins when the last contender that blocked it is deleted.
+
+The tree does not store that time. So the replica appends each delete to a ring, and a chore keeps
+the departures that matter. A hold that began before this replica started, loaded a snapshot or
+overran the ring gets an earliest and a latest time.
+"""
+
+from collections import deque
+from typing import Final
+
+from coord.console.contenders import (
+    CURATORS_DOOR,
+    Departure,
+    Holder,
+    RecipeQueue,
+    contender,
+    queue_at,
+)
+from coord.replica.replica import Replica
+from coord.state import record as znode
+from coord.state.paths import ROOT
+
+COLLECT_EVERY_S: Final = 0.25
+DELETIONS_MAX: Final = 4096
+"""Between two collections."""
+PARENTS_MAX: Final = 1000
+DEPARTURES_MAX: Final = 64
+"""A parent with more keeps only those that date its present holds."""
+
+
+class HoldDates:
+    """The departures from the queues in one replica's tree."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._machine = machine = replica.machine
+        self._deletions: deque[tuple[bytes, int, int]] = deque(maxlen=DELETIONS_MAX)
+        replica.clients.deletions = self._deletions
+        self._departures: dict[bytes, list[Departure]] = {}
+        """By parent; the parent with the newest departure comes last."""
+        self._horizon = machine.zxid, machine.time_ms
+        """Departures up to this zxid and time may be unknown."""
+
+    def collect(self) -> float:
+        """Take the departures out of the ring; a chore."""
+        machine, deletions = self._replica.machine, self._deletions
+        if machine is not self._machine or self._replica.reload.is_needed:
+            self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)
+            deletions.clear()
+        elif len(deletions) == DELETIONS_MAX:
+            self._horizon = deletions[0][1:]
+        parents = set()
+        for path, zxid, time_ms in deletions:
+            parent, _, name = path.rpartition(b"/")
+            if name[-10:].isdigit() and (left := contender(name)):
+                parents.add(parent := parent or ROOT)
+                self._departures[parent] = known = self._departures.pop(parent, [])
+                known.append(Departure(left.number, left.reads, zxid, time_ms))
+        deletions.clear()
+        for parent in parents:
+            self._prune(parent)
+        while len(self._departures) > PARENTS_MAX:
+            newest = self._departures.pop(next(iter(self._departures)))[-1]
+            self._horizon = max(self._horizon, (newest.zxid, newest.time_ms))
+        return COLLECT_EVERY_S
+
+    def _prune(self, parent: bytes) -> None:
+        store, known = self._machine.store, self._departures[parent]
+        record = store.get(parent)
+        is_empty = record is None or not znode.children_of(record)
+        if is_empty and not parent.endswith(CURATORS_DOOR):
+            known.clear()
+        elif is_empty or len(known) > DEPARTURES_MAX:
+            queue = queue_at(store, parent, self._departures)
+            if not queue.is_complete:
+                self._horizon = max(self._horizon, (known[-1].zxid, known[-1].time_ms))
+            causes = {holder.cause for holder in queue.holders}
+            known[:] = [each for each in known if each in causes]
+        if not known:
+            del self._departures[parent]
+
+    def queue_at(self, parent: bytes) -> RecipeQueue:
+        """Read the queue that has znodes below a parent."""
+        self.collect()
+        return queue_at(self._machine.store, parent, self._departures)
+
+    def began(self, queue: RecipeQueue, holder: Holder, record: bytes) -> tuple[int, int | None]:
+        """Return the earliest and the latest time at which a hold began; None: any time since."""
+        stat, cause = znode.stat_of(record), holder.cause
+        known_zxid, known_ms = self._horizon
+        is_lease_of_curator = holder.znode.tag == b"lease-"
+        if queue.what in ("semaphore", "lease") and not is_lease_of_curator:
+            return stat.ctime, stat.ctime  # the znode is created when the hold is granted
+        at_ms = cause.time_ms if cause and cause.zxid > stat.czxid else stat.ctime
+        if stat.czxid > known_zxid:
+            return at_ms, at_ms
+        latest_ms = max(at_ms, known_ms) if known_ms >= stat.ctime else None
+        if is_lease_of_curator:  # the departure may be that of a later client
+            return stat.ctime, latest_ms
+        parent = self._machine.store.get(queue.holders_at) or b""
+        is_certain = (
+            (cause is not None and cause.zxid > known_zxid)
+            or holder.znode.number == 0
+            or znode.pzxid_of(parent) == stat.czxid
+            or znode.creates_of(parent) == znode.children_of(parent)  # nobody has ever left
+        )
+        return at_ms, at_ms if is_certain else latest_ms

@@ -1,0 +1,108 @@
+"""Decides who may edit in the console, from where, and which writes an edit consists of.
+
+Rules:
+
+1. Only the users in `console_editors` edit. Their writes are a client's: ACLs, quotas and the
+   audit log apply.
+2. Another site cannot post. A post must be JSON, so a browser asks first, and gets no consent. Its
+   Origin must be the console's. Its Host must be an IP address or a configured name, because a
+   hostile site can point its own name at the replica (DNS rebinding).
+3. An edit names the zxids that its user has seen. They differ after every change, even if the znode
+   was deleted, created again and brought to the same version. The write then demands the version.
+"""
+
+import ipaddress
+from hashlib import sha256
+from typing import Final
+from urllib.parse import urlsplit
+
+import attrs
+
+from coord.console.answers import NotShownError
+from coord.console.tree import VisibleTree, first_names, revision_of, text_of
+from coord.state import record as znode
+from coord.state.passwords import algorithms_of
+from coord.state.paths import ROOT, child_of
+from coord.status.admin_pages import JSON, AdminRequest
+from coord.wire.records import StatRecord
+
+DELETED_MAX: Final = 1000
+"""Znodes in one delete, which is one transaction. They are read in one step, in a few ms."""
+CHANGED: Final = "somebody has changed {} meanwhile; nothing was written"
+
+
+@attrs.frozen
+class EditingRules:
+    """What a replica's file says about editing."""
+
+    editors: tuple[str, ...] = ()
+    hosts: frozenset[str] = frozenset()
+    """In lower case."""
+    has_history: bool = False
+
+    def is_editor(self, authorization: bytes) -> bool:
+        """Tell whether the header names an editor with the right password."""
+        scheme, _, credential = authorization.partition(b" ")
+        if scheme != b"digest" or b":" not in credential[1:]:
+            return False
+        digests = (each.removeprefix("digest:") for each in self.editors)
+        return any(each == "*" or algorithms_of(credential, each) for each in digests)
+
+    def admit(self, request: AdminRequest) -> None:
+        """Raise NotShownError unless a post comes from an editor at the console (rules 1, 2)."""
+        if request.content_type.partition(";")[0].strip().lower() != JSON:
+            raise NotShownError(415, f"the Content-Type must be {JSON}")
+        host, origin = _host_of(f"//{request.host}"), request.origin
+        if not self._is_own(host):
+            raise NotShownError(403, f"to edit under the name {host}, add it to console_hosts")
+        is_proxied = _host_of(origin) in self.hosts  # a proxy may have replaced the Host
+        if origin and origin.partition("://")[2] != request.host and not is_proxied:
+            raise NotShownError(403, "the request comes from another site")
+        if not self.is_editor(request.authorization):
+            raise NotShownError(401, "sign in as one of console_editors, with the right password")
+
+    def _is_own(self, host: str) -> bool:
+        try:
+            ipaddress.ip_address(host)
+        except ValueError:
+            return host == "localhost" or host in self.hosts
+        return True
+
+
+def _host_of(url: str) -> str:
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
+
+
+def unchanged(tree: VisibleTree, path: bytes, seen: str) -> bytes | None:
+    """Return a znode's record if it still has the revision `seen`; "" stands for no znode."""
+    record = None if tree.store.get(path) is None else tree.record(path)
+    if ("" if record is None else revision_of(record)) != seen:
+        raise NotShownError(409, CHANGED.format(text_of(path)))
+    return record
+
+
+def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
+    """Return the znodes that a delete would remove, parents first."""
+    if top == ROOT or (top + b"/").startswith(b"/zookeeper/"):
+        raise NotShownError(400, f"{text_of(top)} belongs to the ensemble")
+    found, waiting = {}, [top]
+    while waiting:
+        path = waiting.pop()
+        record = tree.record(path)
+        found[path] = znode.stat_of(record)
+        if len(found) + len(waiting) + znode.children_of(record) > DELETED_MAX:
+            raise NotShownError(
+                413, f"the console deletes up to {DELETED_MAX:,} znodes at once: use `coord shell`"
+            )
+        if znode.children_of(record):
+            waiting += [child_of(path, name) for name in first_names(tree.store, path)[0][::-1]]
+    return found
+
+
+def revision_of_all(znodes: dict[bytes, StatRecord]) -> str:
+    """Return a word that differs if any of these znodes changes, or one comes or goes."""
+    told = [(path, stat.czxid, stat.mzxid) for path, stat in znodes.items()]
+    return sha256(ascii(told).encode()).hexdigest()

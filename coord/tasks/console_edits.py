@@ -1,0 +1,214 @@
+"""Carries out what editors post: previews, saves, deletes, history. See `coord.console.editing`."""
+
+import json
+import os
+import sys
+from base64 import b64decode, b64encode
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from subprocess import CalledProcessError
+from typing import Any, Final
+
+import attrs
+import trio
+
+from coord import jute
+from coord.console.answers import NotShownError
+from coord.console.editing import CHANGED, revision_of_all, subtree, unchanged
+from coord.console.pages import ROOT, Console
+from coord.console.tree import VisibleTree, text_of
+from coord.state import record as znode
+from coord.state.paths import is_path
+from coord.state.permissions import AclList
+from coord.status.admin_pages import AdminRequest, Page
+from coord.tasks.console_session import Admit, ConsoleSession, console_session
+from coord.wire import errors
+from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.wire.numbers import OpCode
+from coord.wire.records import StatRecord
+from coord.wire.requests import CreateRequest, DeleteRequest, ErrorReply, SetDataRequest
+
+WRITE_WITHIN_S: Final = 10.0
+JOB_WITHIN_S: Final = 50.0
+"""Less than the admin address gives a request."""
+REFUSALS: Final[dict[int, tuple[int, str]]] = {
+    errors.BadVersion.code: (409, CHANGED),
+    errors.NodeExists.code: (409, CHANGED),
+    errors.NotEmpty.code: (409, CHANGED),
+    errors.NoNode.code: (409, "{} or its parent is gone; nothing was written"),
+    errors.NoAuth.code: (403, "an ACL does not let this user change {}; nothing was written"),
+    errors.QuotaExceeded.code: (507, "a quota or a full disk leaves no room for {}"),
+}
+
+
+@attrs.frozen
+class PostedEdit:
+    """The body of a post."""
+
+    path: str
+    seen: str
+    """The revision that the user has seen; "": the znode did not exist."""
+    data: bytes | None
+    zxid: int | None
+    """Instead of `data`: a version from the history."""
+
+    @classmethod
+    def of(cls, body: bytes) -> "PostedEdit":
+        """Parse a JSON object, with `data` in base64 and `zxid` in hexadecimal."""
+        try:
+            fields = json.loads(body)
+            path, data, zxid = fields["path"], fields.get("data"), fields.get("zxid")
+            if is_path(path.encode()):
+                data = None if data is None else b64decode(data, validate=True)
+                return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+            pass
+        raise NotShownError(400, 'write the body as {"path": "/a", "seen": "…", "data": "base64"}')
+
+
+class ConsoleEdits:
+    """Answers the posts to one replica's console."""
+
+    def __init__(self, console: Console, admit: Admit, history: Path | None) -> None:
+        self._console, self._admit, self._folder = console, admit, history
+        self._one_history, self._one_difference = trio.Lock(), trio.Lock()
+        self._version: tuple[object, dict[str, Any]] = None, {}
+        """The version that was previewed last, so that saving it need not read the folder again."""
+        self._actions = {
+            f"{ROOT}/preview-save": self._preview_save,
+            f"{ROOT}/save": self._save,
+            f"{ROOT}/preview-delete": self._preview_delete,
+            f"{ROOT}/delete": self._delete,
+            f"{ROOT}/history": self._history,
+        }
+
+    async def post(self, request: AdminRequest) -> Page:
+        """Answer a post."""
+        if request.path not in self._actions:
+            return self._console.json_page(request, 405, {"error": "this page takes no POST"})
+        try:
+            self._console.rules.admit(request)
+            edit = PostedEdit.of(request.body or b"")
+            status, answer = 200, await self._actions[request.path](request, edit)
+        except NotShownError as refused:
+            status, answer = refused.status, {"error": str(refused)}
+        return self._console.json_page(request, status, answer)
+
+    def _tree(self, request: AdminRequest) -> VisibleTree:
+        return self._console.tree(request.authorization)
+
+    async def _preview_save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        data, _past = await self._new_data(request, edit)
+        record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
+        sides = (None if record is None else znode.data_of(record), data)
+        job = {"sides": [None if each is None else b64encode(each).decode() for each in sides]}
+        return await _run(job, self._one_difference)
+
+    async def _save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        data, past = await self._new_data(request, edit)
+        async with self._session(request, edit.path) as session:
+            record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
+            if record is None:
+                if not past or past["was_ephemeral"]:
+                    raise NotShownError(400, "the console only brings back persistent znodes")
+                acl = jute.decode_all(AclList, b64decode(past["acl"])).acls
+                await session.call(OpCode.CREATE, CreateRequest(edit.path, data, acl, 0))
+                return {"version": 0}
+            before = znode.stat_of(record)
+            write = SetDataRequest(edit.path, data, before.version)
+            after = jute.decode_all(StatRecord, await session.call(OpCode.SET_DATA, write))
+        if after.czxid != before.czxid:  # a write can demand a version, but no zxid
+            raise NotShownError(
+                409, f"{edit.path} was created again during this write, which has replaced its data"
+            )
+        return {"version": after.version}
+
+    async def _preview_delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        znodes = subtree(self._tree(request), edit.path.encode())
+        return {"paths": [text_of(path) for path in znodes], "seen": revision_of_all(znodes)}
+
+    async def _delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        async with self._session(request, edit.path) as session:
+            znodes = subtree(self._tree(request), edit.path.encode())
+            if revision_of_all(znodes) != edit.seen:
+                raise NotShownError(409, CHANGED.format(f"{edit.path} or a znode below it"))
+            deletes = tuple(
+                MultiOperation(OpCode.DELETE, DeleteRequest(path.decode(), stat.version))
+                for path, stat in reversed(znodes.items())
+            )
+            body = await session.call(OpCode.MULTI, MultiRequest(deletes))
+            for result in MultiReply.from_jute(body, 0)[0].results:
+                if isinstance(result.reply, ErrorReply) and result.reply.code:
+                    raise errors.error_for(result.reply.code)
+        return {"deleted": len(znodes)}
+
+    async def _history(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        return await _run(self._history_job(request, edit.path, None), self._one_history)
+
+    async def _new_data(
+        self, request: AdminRequest, edit: PostedEdit
+    ) -> tuple[bytes, dict[str, Any]]:
+        """Return the data to write, and the version from the history if the edit names one."""
+        if edit.data is not None:
+            return edit.data, {}
+        if edit.zxid is None:
+            raise NotShownError(400, "the body has neither `data` nor `zxid`")
+        job = self._history_job(request, edit.path, edit.zxid)
+        if self._version[0] != job:
+            self._version = job, await _run(job, self._one_history)
+        return b64decode(self._version[1]["data"]), self._version[1]
+
+    def _history_job(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
+        if self._folder is None:
+            raise NotShownError(404, "this replica's file names no console_history")
+        tree = self._tree(request)
+        if tree.store.get(path.encode()) is not None:
+            tree.record(path.encode())  # the present ACL guards the past too
+        identities = [[each.scheme, each.id] for each in tree.identities]
+        return {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
+
+    @asynccontextmanager
+    async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:
+        """Open the user's session, and turn its failures into refusals."""
+        self._tree(request)  # refuses a user whom `require_auth` would
+        credential, has_begun = request.authorization.partition(b" ")[2], False
+        try:
+            with trio.fail_after(WRITE_WITHIN_S):
+                async with console_session(self._admit, request.peer, credential) as session:
+                    has_begun = True
+                    yield session
+        except errors.ZooKeeperError as error:
+            other = 400, f"{{}} was not written: {type(error).__name__}"
+            status, text = REFUSALS.get(error.code, other)
+            raise NotShownError(status, text.format(path)) from None
+        except jute.EncodeError:
+            raise NotShownError(413, "a write holds a little less than 1 MiB") from None
+        except (trio.TooSlowError, trio.BrokenResourceError):
+            outcome = "the write may still happen" if has_begun else "nothing was written"
+            raise NotShownError(503, f"this replica reaches no leader; {outcome}") from None
+
+
+async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
+    """Return the result of a job of `console_job`."""
+    command = [sys.executable, "-P", "-m", "coord.tasks.console_job"]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    try:
+        with trio.fail_after(JOB_WITHIN_S):
+            async with turn:
+                done = await trio.run_process(
+                    command,
+                    stdin=json.dumps(job).encode(),
+                    capture_stdout=True,
+                    capture_stderr=True,
+                    env=environment,
+                )
+    except trio.TooSlowError:
+        raise NotShownError(504, f"that takes over {JOB_WITHIN_S:g} s: use the commands") from None
+    except (OSError, CalledProcessError) as error:
+        why = text_of(getattr(error, "stderr", b"")).strip().rpartition("\n")[2] or error
+        raise NotShownError(500, f"the process for this job has failed: {why}") from None
+    result: dict[str, Any] = json.loads(done.stdout)
+    if "error" in result:
+        raise NotShownError(result["status"], result["error"])
+    return result
