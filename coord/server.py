@@ -380,7 +380,13 @@ class Server:
         admit = partial(ClientSocket, self._poller, self.replica.clients)
         site = AdminSite(config, console, neighbours, admit, other_page)
         admin = Admin(sockets, site.answer, self.complain, takes_posts=bool(config.console_editors))
-        return [admin.serve], console.chores
+        return [admin.serve], tuple(partial(self._contained, each) for each in console.chores)
+
+    def _contained(self, chore: Chore) -> float:
+        """Do a chore whose failure must not end the replica."""
+        with self._containment:
+            return chore()
+        return 1.0
 
     def _metrics(self) -> list[Task]:
         """What answers at the address for metrics alone."""

@@ -16,10 +16,10 @@ from coord.state.paths import ROOT, child_of
 from coord.state.store import Store
 
 _OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
-_OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,})" % _OURS)
+_OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,19})" % _OURS)
 _FOREIGN_NAME: Final = re.compile(
     rb"(?!%b)(.*?)(-up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-|lease-)"
-    rb"(\d{10,})" % _OURS
+    rb"(\d{10,19})" % _OURS
 )
 _LIBRARIES: Final = {
     "coord": re.compile(_OURS),
@@ -65,7 +65,7 @@ class Departure(NamedTuple):
     time_ms: int
 
 
-class Holder(NamedTuple):
+class QueueHolder(NamedTuple):
     """A contender that holds, or a permit."""
 
     znode: QueuedZnode
@@ -79,7 +79,7 @@ class RecipeQueue:
 
     path: bytes
     what: str
-    holders: list[Holder]
+    holders: list[QueueHolder]
     waiters: list[QueuedZnode]
     holders_at: bytes
     waiters_at: bytes
@@ -127,11 +127,13 @@ def queue_at(
         return _semaphore(store, *semaphore, departures.get(semaphore[1], ()))
     names, is_complete = first_names(store, parent)
     queued = _sorted(names)
-    if terms := [Holder(QueuedZnode(0, name, b"", b"")) for name in names if _TERM.fullmatch(name)]:
+    if terms := [
+        QueueHolder(QueuedZnode(0, name, b"", b"")) for name in names if _TERM.fullmatch(name)
+    ]:
         return RecipeQueue(parent, "lease", terms, queued, parent, parent, is_complete)
     count = _holder_count(queued)
     left = departures.get(parent, ())
-    holders = [Holder(each, _last_blocker(each, left)) for each in queued[:count]]
+    holders = [QueueHolder(each, _last_blocker(each, left)) for each in queued[:count]]
     what = _kind(names, queued)
     return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete)
 
@@ -172,9 +174,9 @@ def _semaphore(
     (in_door, has_waiters), (names, has_permits) = (first_names(store, p) for p in (door, permits))
     waiters = _sorted(in_door)
     if permits == path:
-        holders = [Holder(QueuedZnode(0, n, b"", n)) for n in names if is_kazoos_permit(n)]
+        holders = [QueueHolder(QueuedZnode(0, n, b"", n)) for n in names if is_kazoos_permit(n)]
     else:
-        holders = [Holder(each) for each in _sorted(names)]
+        holders = [QueueHolder(each) for each in _sorted(names)]
     if door.endswith(CURATORS_DOOR):
         holders = _granted(store, permits, holders, waiters[:1], departures)
     is_complete = has_waiters and has_permits
@@ -184,10 +186,10 @@ def _semaphore(
 def _granted(
     store: Store,
     leases: bytes,
-    holders: Sequence[Holder],
+    holders: Sequence[QueueHolder],
     in_door: Sequence[QueuedZnode],
     departures: Sequence[Departure],
-) -> list[Holder]:
+) -> list[QueueHolder]:
     """Return the leases of Curator's semaphore that are held.
 
     The client in the door creates its lease first, waits for room, and then leaves the door.
@@ -202,5 +204,5 @@ def _granted(
             is_heads = head.ephemeral_owner == stat.ephemeral_owner and head.czxid < stat.czxid
             if is_heads and (cause is None or cause.number > in_door[0].number):
                 break
-        granted.append(Holder(lease, cause))
+        granted.append(QueueHolder(lease, cause))
     return granted

@@ -11,7 +11,7 @@ from typing import Final
 from coord.console.contenders import (
     CURATORS_DOOR,
     Departure,
-    Holder,
+    QueueHolder,
     RecipeQueue,
     contender,
     queue_at,
@@ -24,6 +24,7 @@ COLLECT_EVERY_S: Final = 0.25
 DELETIONS_MAX: Final = 4096
 """Between two collections."""
 PARENTS_MAX: Final = 1000
+PARENT_BYTES_MAX: Final = 4096
 DEPARTURES_MAX: Final = 64
 """A parent with more keeps only those that date its present holds."""
 
@@ -52,7 +53,11 @@ class HoldDates:
         parents = set()
         for path, zxid, time_ms in deletions:
             parent, _, name = path.rpartition(b"/")
-            if name[-10:].isdigit() and (left := contender(name)):
+            if not (name[-10:].isdigit() and (left := contender(name))):
+                continue
+            if len(parent) > PARENT_BYTES_MAX:
+                self._horizon = max(self._horizon, (zxid, time_ms))
+            else:
                 parents.add(parent := parent or ROOT)
                 self._departures[parent] = known = self._departures.pop(parent, [])
                 known.append(Departure(left.number, left.reads, zxid, time_ms))
@@ -84,7 +89,9 @@ class HoldDates:
         self.collect()
         return queue_at(self._machine.store, parent, self._departures)
 
-    def began(self, queue: RecipeQueue, holder: Holder, record: bytes) -> tuple[int, int | None]:
+    def began(
+        self, queue: RecipeQueue, holder: QueueHolder, record: bytes
+    ) -> tuple[int, int | None]:
         """Return the earliest and the latest time at which a hold began; None: any time since."""
         stat, cause = znode.stat_of(record), holder.cause
         known_zxid, known_ms = self._horizon

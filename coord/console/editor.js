@@ -64,13 +64,14 @@ async function edit(path) {
   const wasJson = /^\s*[{[]/.test(form.text) && isJson(form.text);
   // The review is against the newest version, so that a second try shows what it would undo.
   async function toReview() {
-    const data = toBase64(form.toBytes(area.value));
+    const edited = form.toBytes(area.value);
+    if (edited.length >= 2 ** 20) throw new Error("a znode holds a little less than 1 MiB");
     const newest = await ask("znode", { path });
     if (newest.revision !== znode.revision) {
       znode = { ...newest, isOthers: true };
       throw new Error(`somebody has changed ${path} meanwhile. Review again to compare your text with theirs`);
     }
-    return review({ path, seen: znode.revision, data }, write,
+    return review({ path, seen: znode.revision, data: toBase64(edited) }, write,
       znode.isOthers && "Somebody changed this znode while you edited. Saving replaces their version.",
       wasJson && !isJson(area.value) && "The data was JSON, and the new data is not.");
   }

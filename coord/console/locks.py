@@ -5,8 +5,8 @@ from typing import Any, Final
 
 from coord.console.answers import Steps, in_hex
 from coord.console.contenders import (
-    Holder,
     QueuedZnode,
+    QueueHolder,
     RecipeQueue,
     contender,
     is_kazoos_permit,
@@ -85,7 +85,9 @@ class LockView:
             "contenders": shown,
         }
 
-    def _znode(self, queue: RecipeQueue, each: QueuedZnode, hold: Holder | None) -> dict[str, Any]:
+    def _znode(
+        self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
+    ) -> dict[str, Any]:
         """Describe a contender. Its name is public, as in `dump`; the rest needs the ACL's READ."""
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
         named = {

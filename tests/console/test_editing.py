@@ -1,0 +1,89 @@
+"""Who may edit in the console, from where, and what a delete may take."""
+
+import attrs
+import pytest
+
+from coord.config import ConfigError, structure
+from coord.console import editing
+from coord.console.answers import NotShownError
+from coord.console.editing import EditingRules, revision_of_all, subtree
+from coord.state.passwords import digest_id
+from coord.status.admin_pages import AdminRequest
+from tests.console.test_locks import QueueStage
+
+ANN = f"digest:{digest_id(b'ann:secret')}"
+RULES = EditingRules((ANN,), frozenset({"ops.example"}))
+POST = AdminRequest(
+    "/console/save",
+    authorization=b"digest ann:secret",
+    content_type="application/json; charset=utf-8",
+    host="127.0.0.1:8181",
+    origin="http://127.0.0.1:8181",
+)
+
+
+def status_of(call, *arguments):
+    try:
+        call(*arguments)
+    except NotShownError as refused:
+        return refused.status
+    return 200
+
+
+@pytest.mark.parametrize(
+    ("status", "differences"),
+    [
+        (200, {}),
+        (200, {"origin": ""}),  # no browser
+        (200, {"host": "[::1]:1", "origin": "http://[::1]:1"}),
+        (200, {"host": "localhost:1", "origin": "http://localhost:1"}),
+        (200, {"origin": "https://ops.example"}),  # through a proxy
+        (403, {"origin": "http://127.0.0.1:8182"}),
+        (403, {"origin": "https://ops.example.other.test"}),
+        (403, {"origin": "null"}),
+        (403, {"host": "other.test:8181", "origin": "http://other.test:8181"}),
+        (403, {"host": "[", "origin": ""}),
+        (415, {"content_type": "text/plain; application/json"}),
+        (401, {"authorization": b""}),
+        (401, {"authorization": b"digest ann:guess"}),
+        (401, {"authorization": b"digest bob:secret"}),
+    ],
+)
+def test_only_an_editor_at_the_console_may_post(status, differences):
+    assert status_of(RULES.admit, attrs.evolve(POST, **differences)) == status
+
+
+def test_nobody_edits_by_default_and_a_star_still_needs_a_name():
+    assert not EditingRules().is_editor(POST.authorization)
+    headers = (b"digest bob:", b"digest :x", b"ip bob:x", b"")
+    assert [*map(EditingRules(("*",)).is_editor, headers)] == [True, False, False, False]
+
+
+def test_a_delete_is_bounded_and_notices_a_znode_that_was_created_again(monkeypatch):
+    stage = QueueStage()
+    child, tree = stage.create("/q/a"), stage.visitor.console.tree(b"")
+    seen = revision_of_all(subtree(tree, b"/q"))
+    stage.leave(child)
+    stage.create(child)
+    assert revision_of_all(subtree(tree, b"/q")) != seen
+    monkeypatch.setattr(editing, "DELETED_MAX", 2)
+    tops = (b"/q", b"/", b"/zookeeper/quota", b"/none")
+    assert [status_of(subtree, tree, top) for top in tops] == [200, 400, 400, 404]
+    stage.create("/q/b")
+    assert status_of(subtree, tree, b"/q") == 413
+
+
+@pytest.mark.parametrize(
+    ("keys", "fault"),
+    [
+        ({"console_editors": ["ann:secret"]}, 'console_editors: write "digest:"'),
+        ({"console_editors": [ANN], "admin_address": None}, "admin_address: missing"),
+        ({"console_history": "/backups"}, "console_editors: missing"),
+        ({"console_hosts": ["https://ops.example"]}, "is no host name"),
+    ],
+)
+def test_a_file_that_cannot_work_is_refused(keys, fault):
+    replicas = [{"id": 1, "peer": "127.0.0.1:1", "client": "127.0.0.1:2"}]
+    file = {"id": 1, "data_dir": "/d", "replicas": replicas, "admin_address": "127.0.0.1:3"}
+    with pytest.raises(ConfigError, match=fault):
+        structure(file | keys)

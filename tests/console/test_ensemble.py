@@ -1,0 +1,111 @@
+"""What the console concludes from the answers of all replicas, and what it keeps of the past."""
+
+import pytest
+
+from coord.console import timeline
+from coord.console.ensemble import OtherReplicas, row_of
+from coord.console.timeline import ReplicaTimeline
+from coord.status.event_log import EventLog
+from coord.status.four_letter_words import answer
+from coord.status.status import status_of
+from tests.console.test_pages import Visitor, console
+from tests.replica.ensemble import ServedEnsemble
+
+SILENT = {"fault": "no answer within 2 s"}
+
+
+@pytest.fixture
+def three():
+    ensemble = ServedEnsemble.led(3)
+    ensemble.run(300)
+    return ensemble
+
+
+def row(ensemble, number, *warnings):
+    return row_of(answer("tell", status_of(ensemble[number].replica, warnings=warnings)))
+
+
+def shown_at(ensemble, own, rows, committed=0):
+    members = {each.id: each for each in ensemble.node(own).configuration.members}
+    rows = {n: each | {"address": members[n].client_address} for n, each in rows.items()}
+    return Visitor(console(ensemble, own, OtherReplicas(rows, committed))).told("ensemble")
+
+
+def test_the_warnings_and_the_lag_of_another_replica_are_shown(three):
+    own, other = three.followers
+    rows = {three.leader: row(three, three.leader), other: row(three, other, "its disk is full")}
+    shown = shown_at(three, own, rows, three.node(other).commit_index + 7)
+    assert (shown["leader"], shown["members"][other - 1]["lag"]) == (three.leader, 7)
+    assert [text.rpartition(": ")[2] for text in shown["warnings"]] == ["its disk is full"]
+
+
+def test_a_dead_leader_is_not_drawn_while_a_followers_answer_still_names_it(three):
+    leader, (own, other) = three.leader, three.followers
+    rows = {leader: SILENT, other: row(three, other)}
+    three.stop(leader)
+    three.until(lambda: leader not in three[own].replica.links.ready)
+    assert shown_at(three, own, rows)["leader"] == 0
+
+
+def test_a_leader_without_a_quorum_is_no_leader(three):
+    leader, followers = three.leader, three.followers
+    three.stop(*followers)
+    three.until(lambda: not three[leader].replica.serves)
+    shown = shown_at(three, leader, dict.fromkeys(followers, SILENT))
+    assert (shown["leader"], shown["is_well"]) == (0, False)
+    assert shown["findings"][0].startswith("writes stop")
+
+
+def test_client_addresses_behind_a_firewall_raise_no_false_alarm(three):
+    own, other = three.followers
+    shown = shown_at(three, own, dict.fromkeys((three.leader, other), SILENT))
+    assert (shown["leader"], shown["is_well"]) == (three.leader, True)
+
+
+def test_a_change_of_members_is_an_event_once(three):
+    log = EventLog(three[three.leader].replica)
+    kept = sorted((three.leader, three.followers[0]))
+    log.look()
+    three.change(kept)
+    lines = [line.text for _ in range(2) for line in log.look() if "members" in line.text]
+    assert lines == [f"the members have changed: voters {kept[0]}, {kept[1]}; quorums majority"]
+
+
+def sampled(ensemble, past, seconds, each_second=lambda: None):
+    for _ in range(seconds):
+        each_second()
+        ensemble.run(1000)
+        past.look()
+    return past.samples()["samples"]
+
+
+def test_samples_count_their_own_writes_and_old_ones_go(monkeypatch):
+    monkeypatch.setattr(timeline, "KEPT_MS", 20_000)
+    ensemble = ServedEnsemble.led(1)
+    client, past = ensemble.client(1), ReplicaTimeline(ensemble[1].replica, ())
+    sampled(ensemble, past, 10, lambda: client.set("/", b""))
+    samples = sampled(ensemble, past, 40, lambda: client.get("/"))
+    assert len(samples) <= 4
+    assert {each[2:] for each in samples} == {(0, None, 0)}
+    *_, (_age_ms, length_ms, writes, latency_ms, _lag) = sampled(
+        ensemble, past, 15, lambda: client.set("/", b"")
+    )
+    assert writes == round(length_ms / 1000)
+    assert latency_ms is not None
+    ensemble.run(21_000)
+    assert past.samples()["samples"] == []
+
+
+def test_a_time_without_a_leader_has_no_sample(three):
+    leader = three.leader
+    past = ReplicaTimeline(three[leader].replica, ())
+    three.stop(*three.followers)
+    assert sampled(three, past, 12) == []
+
+
+def test_the_leader_keeps_the_greatest_lag_of_a_follower(three):
+    leader, slow = three.leader, three.followers[0]
+    client, past = three.client(leader), ReplicaTimeline(three[leader].replica, ())
+    with three.stuck_disk(slow):
+        samples = sampled(three, past, 6, lambda: client.set("/", b""))
+    assert samples[0][4] >= 4

@@ -1,0 +1,183 @@
+"""Who holds what, and since when: on a replica in memory, whose time the tests control."""
+
+import pytest
+
+from coord.console import departures
+from coord.console.departures import HoldDates
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import CreateRequest, DeleteRequest
+from tests.console.test_pages import BOBS, Visitor, console
+from tests.episodes import twice
+from tests.replica.ensemble import ServedEnsemble
+
+HEX, UUID = "0" * 32, "_c_00000000-0000-0000-0000-000000000000"
+WRITER, READER, UPGRADE = f"{HEX}__lock__", f"{HEX}__rlock__", f"{HEX}-up__lock__"
+
+
+class QueueStage:
+    """One replica, one client, and the replica's console."""
+
+    def __init__(self):
+        self.ensemble = ServedEnsemble.led(1)
+        self.client = self.ensemble.client(1)
+        self.restart_console()
+        self.create("/q")
+
+    def restart_console(self):
+        self.visitor = Visitor(console(self.ensemble, 1))
+
+    def create(self, path, data=b"", flags=0):
+        self.client.replies()
+        self.client.create(path, data, flags)
+        self.ensemble.run(20)
+        ((_xid, error, body),) = self.client.replies()
+        assert not error
+        return body[4:].decode()
+
+    def join(self, name=WRITER, parent="/q"):
+        return self.create(f"{parent}/{name}", flags=3)
+
+    def leave(self, *paths):
+        for path in paths:
+            self.client.send(OpCode.DELETE, DeleteRequest(path, -1))
+            self.ensemble.run(20)
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self.client.send(OpCode.PING, xid=-2)
+            self.ensemble.run(1000)
+            for chore in self.visitor.console.chores:
+                chore()
+
+    def queue(self):
+        return self.visitor.told("locks")["queues"][0]
+
+    def ages(self):
+        """Whether each contender holds, and the bounds of its age in seconds."""
+        shown = self.queue()["contenders"]
+        return [(each["holds"], *(ms // 1000 for ms in each["age_ms"])) for each in shown]
+
+
+@pytest.fixture
+def stage():
+    return QueueStage()
+
+
+def test_a_hold_counts_from_the_release_whoever_comes_and_goes_behind_it(stage, monkeypatch):
+    monkeypatch.setattr(departures, "DEPARTURES_MAX", 2)
+    first, impatient = stage.join(), stage.join()
+    stage.join()
+    stage.wait(2)
+    stage.leave(impatient)
+    stage.wait(5)
+    stage.leave(first)
+    stage.wait(2)
+    for _ in range(3):
+        stage.leave(stage.join())
+    stage.join()
+    stage.wait(1)
+    assert stage.ages() == [(True, 3, 3), (False, 1, 1)]
+
+
+def test_a_release_in_this_moment_counts_and_one_before_the_arrival_does_not(stage):
+    first, second = stage.join(), stage.join()
+    stage.wait(3)
+    stage.leave(first)
+    assert stage.ages() == [(True, 0, 0)]
+    stage.create("/q/other")
+    stage.leave(second)
+    stage.wait(3)
+    stage.join()
+    assert stage.ages() == [(True, 0, 0)]
+
+
+def test_readers_hold_since_the_writer_left_and_an_upgrade_since_the_other_reader_left(stage):
+    writer, other = stage.join(), stage.join(READER)
+    stage.join(READER)
+    stage.wait(4)
+    stage.leave(writer)
+    stage.join(UPGRADE)
+    stage.wait(2)
+    assert stage.ages() == [(True, 2, 2), (True, 2, 2), (False, 2, 2)]
+    stage.leave(other)
+    stage.wait(1)
+    assert stage.ages() == [(True, 3, 3), (True, 1, 1)]
+
+
+@pytest.mark.parametrize("loss", ["restart", "overrun", "eviction"])
+def test_a_replica_that_has_missed_the_release_gives_bounds(stage, monkeypatch, loss):
+    monkeypatch.setattr(departures, "DELETIONS_MAX", 2 if loss == "overrun" else 100)
+    monkeypatch.setattr(departures, "PARENTS_MAX", 1)
+    stage.restart_console()
+    stage.create("/z")
+    first, others = stage.join(), [stage.join(parent="/z") for _ in range(3)]
+    stage.join()
+    stage.wait(5)
+    stage.leave(first, *others[:2])
+    if loss == "restart":
+        stage.restart_console()
+    stage.wait(2)
+    assert stage.ages() == [(True, 2, 7)]
+
+
+def test_a_holder_that_never_waited_is_dated_exactly_after_a_restart(stage):
+    stage.join()
+    stage.wait(3)
+    stage.leave(stage.join())
+    stage.restart_console()
+    assert stage.ages() == [(True, 3, 3)]
+
+
+def test_curators_waiter_has_a_lease_and_holds_it_only_when_it_leaves_the_door(stage):
+    stage.create("/q/locks")
+    stage.create("/q/leases")
+
+    def enter():
+        return stage.join(f"{UUID}-lock-", "/q/locks"), stage.join(f"{UUID}-lease-", "/q/leases")
+
+    door, first = enter()
+    stage.leave(door)
+    door, _second = enter()
+    stage.leave(stage.join(f"{UUID}-lock-", "/q/locks"))  # gives up
+    stage.wait(4)
+    assert stage.ages() == [(True, 4, 4), (False, 4, 4)]
+    stage.leave(first, door)
+    stage.wait(1)
+    assert (stage.queue()["path"], stage.ages()) == ("/q", [(True, 1, 1)])
+
+
+def test_a_name_alone_makes_no_semaphore(stage):
+    for parent in ("/q/door", "/q/leases", "/q/locks", "/q/party"):
+        stage.create(parent)
+    for parent in ("/q/door", "/q/locks"):
+        stage.join(parent=parent)
+    stage.create(f"/q/party/{HEX}", flags=1)
+    stage.create("/q/party/lock-" + "9" * 5000, flags=1)
+    found = [(each["path"], each["what"]) for each in stage.visitor.told("locks")["queues"]]
+    assert found == [("/q/door", "lock or election"), ("/q/locks", "lock or election")]
+
+
+def test_the_first_in_the_queue_of_a_lease_waits(stage):
+    stage.create(f"/q/term-{HEX}", b"30\nann")
+    stage.join()
+    queue = stage.queue()
+    assert (queue["what"], [each["holds"] for each in queue["contenders"]]) == ("lease", [1, 0])
+
+
+def test_a_contenders_data_and_session_need_its_acl(stage):
+    stage.client.send(OpCode.CREATE, CreateRequest(f"/q/{WRITER}", b"private", BOBS, 3))
+    stage.wait(1)
+    assert not {"says", "session", "client"} & stage.queue()["contenders"][0].keys()
+    stage.visitor.authorization = b"digest bob:secret"
+    assert stage.queue()["contenders"][0]["says"] == "private"
+
+
+def test_an_emptied_queue_leaves_nothing_behind(stage):
+    def episode(dates):
+        first, second = stage.join(), stage.join()
+        for each in (first, second):
+            stage.leave(each)
+            dates.collect()
+
+    world = dict.fromkeys(("_replica", "_machine"), "the replica goes on")
+    twice(HoldDates(stage.ensemble[1].replica), episode, may_grow=world)

@@ -1,0 +1,96 @@
+"""What scripts and odd editors post to the console of a real replica."""
+
+import json
+from base64 import b64encode
+from http.client import HTTPConnection
+
+import pytest
+from kazoo.security import make_acl, make_digest_acl
+
+from coord.tasks.console_job import LINE_LENGTH_MAX, LINES_MAX, shortened
+from tests.ensemble.changing import SUPER
+from tests.ensemble.commands import start_coord
+from tests.ensemble.processes import wait_for
+from tests.ensemble.servers import kazoo
+from tests.ensemble.test_admin import AdminEnsemble
+from tests.ensemble.test_console import EditableEnsemble
+
+
+@pytest.fixture(scope="module")
+def ensemble(tmp_path_factory):
+    with EditableEnsemble(tmp_path_factory.mktemp("coord"), 1) as it:
+        yield it
+
+
+@pytest.fixture
+def zk(ensemble):
+    with kazoo(ensemble.hosts) as opened:
+        yield opened
+
+
+def post(ensemble, place, body):
+    connection = HTTPConnection("127.0.0.1", ensemble.spare_ports[1], timeout=60)
+    headers = {"Content-Type": "application/json", "Authorization": "digest ann:secret"}
+    try:
+        connection.request("POST", f"/console/{place}", json.dumps(body), headers)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+    finally:
+        connection.close()
+
+
+def save(ensemble, path, data):
+    seen = json.loads(ensemble.get(1, f"/console/znode?path={path}")[1])["revision"]
+    return post(ensemble, "save", {"path": path, "seen": seen, "data": b64encode(data).decode()})
+
+
+def test_a_replica_without_editors_takes_no_post(tmp_path):
+    with AdminEnsemble(tmp_path, 1) as plain:
+        assert save(plain, "/", b"x")[0] == 405
+
+
+def test_quotas_sizes_and_acls_apply_and_an_ip_acl_grants_nothing(ensemble, zk):
+    zk.create("/small", b"1")
+    zk.create("/zookeeper/quota/small/zookeeper_limits", b"byteHardLimit=5", makepath=True)
+    zk.create("/zookeeper/quota/small/zookeeper_stats", b"count=0,bytes=0")
+    wait_for(lambda: b"bytes=1" in zk.get("/zookeeper/quota/small/zookeeper_stats")[0], "counted")
+    assert [save(ensemble, "/small", bytes(size))[0] for size in (50, 1 << 20, 2)] == [
+        507,
+        413,
+        200,
+    ]
+    acl = [make_acl("world", "anyone", read=True), make_acl("ip", "127.0.0.1", all=True)]
+    zk.create("/local", b"1", acl)
+    assert save(ensemble, "/local", b"2")[0] == 403
+    assert ensemble.metrics(1)["zk_global_sessions"] == "1", "the console has closed its sessions"
+
+
+def test_a_body_that_is_no_edit_is_refused(ensemble):
+    bodies = [[], {"path": 1}, {"path": "a"}, {"path": "/\ud800"}, {"path": "/a", "data": "!"}]
+    bodies += [{"path": "/a", "zxid": 1}, {"path": "/a"}, {"path": "/new", "data": ""}]
+    assert {post(ensemble, "save", body)[0] for body in bodies} == {400}
+    assert post(ensemble, "znode", {})[0] == 405
+
+
+def test_a_version_needs_the_acl_of_its_time(ensemble, zk):
+    assert post(ensemble, "history", {"path": "/opened"})[0] == 503, "the folder is not there yet"
+    folder = ensemble.folder / "kept"
+    options = ("--follow", str(folder), "--hosts", ensemble.hosts)
+    with start_coord("backup", *options, COORD_AUTH=f"digest:{SUPER}") as follower:
+        try:
+            wait_for(lambda: list(folder.glob("*.backup")), "it follows")
+            zk.add_auth("digest", "bob:his")
+            zk.create("/opened", b"his password", [make_digest_acl("bob", "his", all=True)])
+            created = zk.set("/opened", b"public").czxid
+            zk.set_acls("/opened", zk.get_acls("/")[0])
+            wait_for(lambda: "ACL set" in post(ensemble, "history", {"path": "/opened"})[1], "all")
+        finally:
+            follower.kill()
+    assert "his password" not in post(ensemble, "history", {"path": "/opened"})[1]
+    assert post(ensemble, "preview-save", {"path": "/opened", "zxid": hex(created)})[0] == 403
+
+
+def test_a_long_difference_says_what_it_leaves_out():
+    lines = shortened(["+" * (LINE_LENGTH_MAX + 1)] * (LINES_MAX + 1))
+    assert lines[0].endswith("and 1 more characters")
+    assert lines[LINES_MAX:] == ["@ and 1 more lines"]
