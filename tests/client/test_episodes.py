@@ -1,17 +1,20 @@
 """After an outage, a watch or a call from another thread, a client is as it was before."""
 
 import asyncio  # noqa: TID251
+import threading
 from functools import partial
 
 import pytest
 import trio
+from outcome import Value
 
 from coord import client
 from coord.client import asyncio_tasks, blocking, testing, threads
+from coord.client.bridge import Body
 from coord.client.ending import PROCESS
 from coord.wire.errors import ThrottledOp
 from coord.wire.numbers import OpCode
-from tests.client.waiting import cut_off, leave, until_quiet
+from tests.client.waiting import compute_until, cut_off, leave, until_quiet
 from tests.episodes import twice_async
 
 MAY_DIFFER = {
@@ -203,3 +206,67 @@ def test_the_bridge_keeps_nothing_of_a_program(servers, episode):
     for _ in range(2):
         episode(servers)
         assert bridge_state(servers) == before
+
+
+def test_a_block_keeps_none_of_its_finished_calls(servers):
+    with servers.connect() as zk:
+        zk.sync()
+        zk.get("/")
+        assert [each.body._waits_for for each in threads._inside.get()] == [set(), set()]
+
+
+def test_an_item_that_arrives_as_its_task_is_cancelled_comes_again(servers):
+    async def main():
+        async with client.asyncio.entered(servers._target.connect()) as zk:
+            events = zk.events("/")
+            first = asyncio.ensure_future(anext(events))
+            await asyncio.sleep(0)
+            compute_until(lambda: zk._thread.ask(lambda: events._target._has_begun))
+            first.cancel()
+            await asyncio.wait([first])
+            assert first.cancelled()
+            async with asyncio.timeout(10):
+                assert await anext(events) == client.Resynced(gap=False)
+
+    asyncio.run(main())
+
+
+def test_a_generator_argument_runs_in_the_calling_thread(servers):
+    with servers.connect() as zk:
+        zk.put_many((path, b"%d" % threading.get_ident()) for path in ["/ident"])
+        assert int(zk.get("/ident").data) == threading.get_ident()
+
+
+def test_a_cancellation_from_outside_is_not_taken_for_that_of_a_lost_lock(servers):
+    async def hold(zk):
+        async with zk.lock("/x"):
+            servers.expire(zk)
+            try:
+                await asyncio.sleep(60)
+            finally:
+                asyncio.current_task().cancel()
+                await asyncio.sleep(0)
+
+    async def main():
+        async with client.asyncio.entered(servers._target.connect()) as zk:
+            await asyncio.wait([task := asyncio.create_task(hold(zk))])
+            assert task.cancelled()
+
+    asyncio.run(main())
+
+
+def test_a_body_keeps_its_first_outcome(servers):
+    body = Body(servers._thread, print)
+    body.end(first := Value(1))
+    body.end(Value(2))
+    assert body._end is first
+
+
+def test_on_lost_is_called_even_if_the_loss_came_first(servers):
+    called = threading.Event()
+    with servers.connect() as zk, pytest.raises(client.LockLost), zk.lock("/x") as held:
+        servers.expire(zk)
+        with pytest.raises(client.LockLost):
+            list(zk.watch("/none"))
+        held.on_lost(called.set)
+    assert called.wait(5)

@@ -1,0 +1,492 @@
+"""Bounds and rare branches of the client, below its recipes."""
+
+import logging
+from contextvars import Context
+from datetime import timedelta
+from logging.handlers import BufferingHandler
+from types import SimpleNamespace
+from uuid import UUID
+
+import pytest
+import trio
+import trio.testing
+
+from coord import client, jute
+from coord.client.askers import PARENTS, PARENTS_MAX, note_parent
+from coord.client.calls import OPEN_ACL, ms_of_ttl
+from coord.client.connection import XID_MAX, Pending, log_in
+from coord.client.errors import refusal
+from coord.client.logs import LibraryLog
+from coord.client.parallel import for_each
+from coord.client.servers import ATTEMPT_SECONDS, ServerList
+from coord.client.session import Proofs, Watchdog
+from coord.client.shared import _Lasting
+from coord.client.standstill import Lookout
+from coord.client.watch_registry import EventQueue, WatchRegistry, WatchSet
+from coord.client.znodes import new_marker
+from coord.wire.connection import Reply
+from coord.wire.digest_md5 import REALM
+from coord.wire.numbers import OpCode
+from coord.wire.requests import SaslReply, SyncRequest
+from tests.client.waiting import is_waited_for, leave, says_nothing, until_quiet
+
+
+def another_session():
+    return client.ExportedSession(1, bytes(16), 10, 0).resumable()
+
+
+def test_a_late_reply_does_not_move_the_proof_back():
+    proofs = Proofs(10, heard=7, ordered=7)
+    proofs.add(5, ordered=True)
+    assert (proofs.latest("ping"), proofs.latest("sync")) == (7, 7)
+
+
+async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
+    class ListedLosses(list):
+        lose = list.append
+
+    session, hold = another_session(), ListedLosses()
+    session.end("expired")
+    Watchdog(trio.current_time).hold(hold, session)
+    assert (hold, session.holds) == (["expired"], set())
+
+
+async def test_a_request_of_an_ended_session_leaves_its_room_to_the_next(fake):
+    async def pinned():
+        with pytest.raises(client.SessionChanged):
+            await zk._calls.sync(session)
+
+    session = another_session()
+    async with fake.connect(in_flight=1) as zk, trio.open_nursery() as nursery:
+        nursery.start_soon(pinned)
+        await until_quiet()
+        session.end("expired")
+        zk._calls.loop.post(OpCode.SYNC, SyncRequest("/"))
+        with trio.fail_after(0.5):
+            await zk.exists("/")
+
+
+async def test_a_watch_moves_along_from_a_read_only_server(fake):
+    fake.tree.put("/a", b"1")
+    fake.alone = {1, 2, 3}
+    async with fake.connect(read_only=True) as zk, zk.watch("/a") as states:
+        assert (await anext(states)).data == b"1"
+        fake.alone = set()
+        await trio.sleep(3)
+        assert zk.state is client.State.CONNECTED
+        await zk.set("/a", b"2")
+        with trio.fail_after(1):
+            assert (await anext(states)).data == b"2"
+
+
+async def test_a_write_is_not_repeated_because_a_ping_has_overtaken_its_reply(fake, zk):
+    await zk.create("/a")
+    fake.mute = {OpCode.SET_DATA}
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(zk.set, "/a", b"1")
+        await until_quiet()
+        fake.tree.put("/a", b"1")  # the write is done, and the next ping has its zxid
+        await trio.sleep(6)
+        fake.mute = set()
+        fake.cut()
+    assert (await zk.exists("/a")).version == 1
+
+
+async def test_xids_wrap_around_on_the_same_connection(fake, zk):
+    connection = zk._calls.loop._connection
+    connection._xid = XID_MAX - 2
+    async with zk.batch() as batch:
+        answers = [batch.exists("/none") for _ in range(5)]
+    assert ([each.result() for each in answers], connection.lost) == ([None] * 5, None)
+
+
+async def test_a_resumed_session_has_the_timeout_that_the_new_server_gives(fake, zk):
+    fake.sessions[zk.session.id].timeout_ms = 4000
+    fake.cut()
+    await zk.sync()
+    assert zk.session.timeout == 4
+
+
+async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_silent(fake):
+    async with fake.connect(session_timeout=40) as zk:
+        connection = zk._calls.loop._connection
+        fake.mute = {OpCode.SET_DATA, OpCode.PING}
+        with trio.move_on_after(12):
+            await zk.set("/", bytes(320 * 1024))  # 10 s at the slowest rate
+        assert connection.lost is None
+        await trio.sleep(8)
+        assert connection.lost == "the server has fallen silent"
+
+
+async def test_a_login_refuses_a_server_that_does_not_know_the_password():
+    tokens = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"]
+
+    class GuessingServer:
+        async def ask_first(self, opcode, request):
+            return Reply(1, 0, 0, jute.encode(SaslReply(tokens.pop(0))))
+
+    with pytest.raises(client.AuthFailed, match="does not know the password"):
+        await log_in(GuessingServer(), b"ann:secret")
+
+
+async def test_a_connection_that_has_lasted_resets_the_backoff():
+    servers = ServerList((("a", 1),), trio.open_tcp_stream)
+    assert servers.failed("refused")
+    assert servers.patience == 2 * ATTEMPT_SECONDS
+    servers.worked()
+    assert servers.patience == ATTEMPT_SECONDS
+
+
+async def test_an_expired_client_says_why_it_has_no_new_session(fake, zk):
+    zk.session.end("expired")
+    leave(fake)
+    await trio.sleep(1)
+    assert zk.standing.state is client.State.EXPIRED
+    assert "cannot be reached" in zk.standing.reason
+
+
+# Watches.
+
+
+async def test_a_watch_that_went_with_its_connection_is_not_removed_again(fake, zk):
+    async with zk.watch("/") as states:
+        await anext(states)
+        fake.cut()
+        await zk.sync()
+    await trio.sleep(3)
+    assert fake.requests[OpCode.REMOVE_WATCHES] == 0
+
+
+def test_a_listener_covers_its_subtree_and_no_sibling_with_a_longer_name():
+    listener = EventQueue("/a", recursive=True)
+    assert [listener.covers(path) for path in ("/a", "/a/b", "/ab")] == [True, True, False]
+
+
+async def test_a_watch_outlives_the_events_whose_watch_it_has_shared(zk):
+    await zk.create("/a", b"1")
+    async with zk.watch("/a") as states:
+        async with zk.events("/a") as events:
+            await anext(events)
+            await anext(states)
+        await trio.sleep(3)
+        await zk.set("/a", b"2")
+        with trio.fail_after(1):
+            assert (await anext(states)).data == b"2"
+
+
+async def test_a_child_that_came_and_went_makes_a_new_state_with_the_same_names(zk):
+    await zk.create("/a")
+    async with zk.watch_children("/a") as states:
+        assert await anext(states) == []
+        await zk.delete(await zk.create("/a/b"))
+        assert not await says_nothing(states)
+
+
+async def test_a_deletion_from_before_a_gap_is_not_repeated_after_it(fake, zk):
+    await zk.create("/a/b", makepath=True)
+    async with zk.events("/a", recursive=True, fill=True) as events:
+        await anext(events)
+        await zk.delete("/a/b")
+        fake.cut()
+        await zk.sync()
+        seen = []
+        with trio.move_on_after(3):
+            async for event in events:
+                seen.append(getattr(event, "kind", "gap"))  # noqa: PERF401  (it is cancelled)
+    assert (seen.count(client.EventType.NODE_DELETED), seen.count("gap")) == (1, 1)
+
+
+async def test_a_tree_keeps_its_children_when_the_next_one_has_more(zk):
+    await zk.create("/a/b", makepath=True)
+    async with zk.watch_tree("/a") as trees:
+        first = await anext(trees)
+        await zk.create("/a/c")
+        assert ((await anext(trees)).children(), first.children()) == (["b", "c"], ["b"])
+
+
+# Operations, settings and reports.
+
+
+async def test_only_the_last_znode_of_a_path_becomes_a_container(fake, zk):
+    await zk._calls.ensure("/a/b/c", container=True)
+    assert fake.requests[OpCode.CREATE_CONTAINER] == 2  # before and after its ancestors
+
+
+def test_a_time_to_live_keeps_its_milliseconds():
+    assert [ms_of_ttl(seconds) for seconds in (0.25, 1.001, 60)] == [250, 1001, 60_000]
+
+
+async def test_the_prefix_of_ephemerals_is_below_the_chroot(fake, zk):
+    await zk.create("/app")
+    async with fake.connect("one:1/app") as inner:
+        for path in ("/job-1", "/other"):
+            await inner.create(path, ephemeral=True)
+        assert await inner.get_ephemerals("/job") == ["/job-1"]
+
+
+async def test_the_first_error_of_many_requests_ends_the_others(autojump_clock):
+    async def work(seconds):
+        await trio.sleep(seconds)
+        raise KeyError(seconds)
+
+    with trio.fail_after(2), pytest.raises(KeyError, match="1"):
+        await for_each(work, [5, 1])
+
+
+def test_the_limit_of_requests_in_flight_goes_up_to_100_000():
+    assert client.ClientConfig("a", in_flight=100_000).in_flight == 100_000
+    with pytest.raises(client.ClientConfigError, match="in_flight"):
+        client.ClientConfig("a", in_flight=100_001)
+
+
+def test_the_tls_settings_of_the_url_override_the_variable():
+    environ = {"COORD_HOSTS": "a?tls_check_hostname=false", "COORD_TLS": "false"}
+    assert client.ClientConfig.from_env(environ).tls == client.Tls(check_hostname=False)
+
+
+async def test_a_flag_takes_true_in_any_case(zk):
+    assert await zk.create("/a/b", makepath="TRUE") == "/a/b"
+
+
+async def test_without_a_chroot_no_error_blames_one(zk):
+    with pytest.raises(client.NoNode) as raised:
+        await zk.create("/a/b")
+    for error in (raised.value, refusal(client.NoNode.code, SyncRequest("/"), str)):
+        assert not hasattr(error, "__notes__")
+
+
+async def test_tracing_keeps_no_span_of_a_finished_request(fake):
+    pytest.importorskip("opentelemetry")
+    from coord.client.tracing import OpenTelemetryInstrument
+
+    tracing = OpenTelemetryInstrument()
+    async with fake.connect(instruments=[tracing]) as zk:
+        await zk.sync()
+        assert tracing._spans == {}
+
+
+async def test_a_later_loss_does_not_blame_the_line_of_an_earlier_standstill():
+    lookout = Lookout()
+    lookout._blocked = "main.py, line 7"
+    assert "line 7" in lookout.explain("lost")
+    lookout.look(is_needed=False)
+    assert lookout.explain("lost") == "lost"
+
+
+def test_handlers_keep_their_own_levels_under_both_names_of_a_logger(monkeypatch):
+    errors, warnings = BufferingHandler(9), BufferingHandler(9)
+    errors.setLevel(logging.ERROR)
+    monkeypatch.setattr(logging.getLogger("coord.client.keeper"), "handlers", [errors])
+    monkeypatch.setattr(logging.getLogger("client.keeper"), "handlers", [warnings])
+    LibraryLog("keeper").warning("slow")
+    assert (len(errors.buffer), len(warnings.buffer)) == (0, 1)
+
+
+def test_a_shared_counter_follows_its_client_to_a_new_connection():
+    """A fork, or a failed first attempt, gives the shared client another client."""
+    shared = SimpleNamespace(_target="the parent's")
+    counter = _Lasting(shared, lambda zk: f"{zk} counter")
+    assert counter._target == "the parent's counter"
+    shared._target = "the child's"
+    assert counter._target == "the child's counter"
+
+
+def test_a_chain_of_holders_remembers_only_the_last_parents():
+    holders, context = [object() for _ in range(PARENTS_MAX + 1)], Context()
+    for holder in holders:
+        context.run(note_parent, holder)
+    assert context[PARENTS] == tuple(id(each) for each in reversed(holders[1:]))
+
+
+async def test_a_failing_instrument_does_not_make_the_next_one_miss_the_call(fake):
+    class FailingAtRequests(client.Instrument):
+        def request(self, call):
+            raise KeyError
+
+    counting = client.CountingInstrument()
+    async with fake.connect(instruments=[FailingAtRequests(), counting]) as zk:
+        await zk.sync()
+        assert counting.counts().under_way == 0
+
+
+async def test_a_read_without_a_task_is_not_sent_past_instruments_or_after_the_close(fake, zk):
+    def post(each):
+        return each._calls.loop.post_now(Pending(OpCode.SYNC, SyncRequest("/")))
+
+    async with fake.connect(instruments=[client.Instrument()]) as observed:
+        assert (post(zk), post(observed)) == (True, False)
+    zk._calls.loop._fail(client.AuthFailed())
+    assert not post(zk)
+
+
+async def test_a_shortened_timeout_is_logged_once_for_each_session(fake, caplog):
+    async with fake.connect(session_timeout=100) as zk:
+        fake.cut()
+        await zk.sync()
+    assert caplog.text.count("asked for a session_timeout") == 1
+
+
+async def test_a_pinned_request_fails_as_soon_as_a_server_reports_the_expiry(fake, zk):
+    def refuse_greetings(connection, hello):
+        fake.down = {-1}  # the client gets no new session
+        return greet(connection, hello)
+
+    greet, fake._greet = fake._greet, refuse_greetings
+    leave(fake, 1)
+    fake.expire(zk.session.id)
+    with trio.fail_after(5), pytest.raises(client.SessionChanged):
+        await zk._calls.sync(zk.session)
+
+
+async def test_the_end_of_a_read_only_connection_leaves_its_successor_alone(fake):
+    fake.alone = {1, 2, 3}
+    async with fake.connect(read_only=True) as zk:
+        fake.alone = set()
+        await trio.sleep(3)
+        assert zk.state is client.State.CONNECTED
+
+
+async def test_a_credential_whose_reply_is_lost_is_sent_again(fake, zk):
+    fake.drop_request(OpCode.AUTH)
+    with trio.fail_after(5):
+        await zk.add_auth("digest", "ann:secret")
+    assert ("digest", "ann") in await zk.who_am_i()
+
+
+async def test_a_new_session_forgets_the_zxid_of_the_old_one(fake, zk):
+    """It may be in another ensemble, where a lost write has a lower zxid."""
+    await zk.create("/a")
+    fake.expire(zk.session.id)
+    await trio.sleep(1)
+    assert zk._calls.loop._connection.zxid == 0
+
+
+async def test_a_reply_in_two_parts_does_not_excuse_a_later_silence(fake, zk):
+    await zk.create("/large", bytes(200_000))
+    await zk.get("/large")
+    assert not zk._calls.loop._connection._is_amid_reply
+
+
+async def test_a_request_that_cannot_be_encoded_does_not_disturb_those_in_flight(fake, zk):
+    loop = zk._calls.loop
+    connection = loop._connection
+    loop.post(OpCode.SYNC, SyncRequest("/"))
+    with pytest.raises(ValueError, match="must be bytes"):
+        await zk.set("/", "text")
+    await zk.sync()
+    assert connection.lost is None
+
+
+def test_gaps_in_a_row_are_one_gap():
+    queue = EventQueue("/a", recursive=False)
+    for _ in range(2):
+        queue.stand(Reply(1, 0, 0, b""))
+    assert (queue.take(), queue.is_empty) == (None, True)
+
+
+async def test_a_watch_set_drops_the_znodes_that_it_no_longer_reads(autojump_clock):
+    registry = WatchRegistry()
+    with WatchSet(registry) as watches:
+        for path in ("/a", "/b"):
+            watches.begin()
+            watches.expect(path, client.WatcherType.DATA)
+            assert registry.arms(path, client.WatcherType.DATA)
+        with trio.move_on_after(1):
+            await watches.wait()
+        assert list(registry.sweep()) == [("/a", client.WatcherType.DATA)]
+
+
+async def test_closing_a_watch_ends_its_loop_in_another_task(zk):
+    async def follow():
+        assert [state async for state in states] == [None]
+
+    states = zk.watch("/none")
+    with trio.fail_after(5):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(follow)
+            await until_quiet()
+            await states.aclose()
+
+
+async def test_a_watch_stays_while_another_reader_of_the_znode_needs_it(zk):
+    async with zk.watch("/a") as staying:
+        await anext(staying)
+        async with zk.watch("/a") as leaving:
+            await anext(leaving)
+        await trio.sleep(3)
+        await zk.create("/a")
+        assert not await says_nothing(staying)
+
+
+async def test_a_lost_delete_with_a_version_spares_a_znode_that_was_created_again(fake, zk):
+    await zk.create("/a")
+    fake.drop_reply(OpCode.DELETE, then=lambda: fake.tree.put("/a", b"another"))
+    with pytest.raises(client.OutcomeUnknown):
+        await zk.delete("/a", 0, idempotent=True)
+    assert "/a" in fake.tree
+
+
+async def test_a_lost_put_of_unchanged_data_is_sent_again(fake, zk):
+    await zk.create("/a", b"1")
+    fake.drop_request(OpCode.SET_DATA)
+    assert (await zk.put("/a", b"1")).version == 1
+
+
+async def test_a_recursive_delete_with_a_wrong_version_deletes_nothing(zk):
+    await zk.create("/a/b", makepath=True)
+    with pytest.raises(client.BadVersion):
+        await zk.delete("/a", 1, recursive=True)
+    assert await zk.get_children("/a") == ["b"]
+
+
+async def test_ancestors_get_the_acl_of_the_create_and_a_forbidden_one_is_an_error(zk):
+    acl = [client.Acl(client.Permission.READ | client.Permission.CREATE, OPEN_ACL[0].id)]
+    await zk.create("/a/b", acl=acl, makepath=True)
+    assert (await zk.get_acls("/a"))[0] == acl
+    await zk.create("/closed", acl=[client.Acl(client.Permission.READ, OPEN_ACL[0].id)])
+    with pytest.raises(client.NoAuth):
+        await zk.ensure_path("/closed/b")
+
+
+async def test_the_limit_0_closes_a_semaphore(zk):
+    await zk.set_limit("/s", 0)
+    assert await is_waited_for(zk.semaphore("/s", 3))
+
+
+async def test_a_timedelta_as_the_limit_of_a_wait_keeps_its_fraction(zk, other):
+    async with other.lock("/x"):
+        with pytest.raises(trio.WouldBlock, match=r"1\.5 s have passed"):
+            async with zk.lock("/x", wait=timedelta(seconds=1.5)):
+                pass
+
+
+def test_a_marker_is_a_uuid_of_version_4():
+    for marker in (new_marker(dashes=True) for _ in range(50)):
+        assert str(UUID(marker, version=4)) == marker
+
+
+async def test_the_pause_between_attempts_stays_within_a_second(autojump_clock):
+    servers = ServerList((("a", 1),), trio.open_tcp_stream)
+    for _ in range(20):
+        servers.failed("refused")
+    with trio.fail_after(1.01):
+        await servers.pause()
+
+
+async def test_of_two_connections_that_open_together_one_is_closed(autojump_clock):
+    async def open_stream(host, port):
+        with trio.CancelScope(shield=True):
+            await trio.sleep(1)
+        opened.append(stream := trio.testing.MemorySendStream(close_hook=lambda: closed.append(1)))
+        return stream
+
+    opened, closed = [], []
+    await ServerList((("a", 1), ("b", 2)), open_stream).reach()
+    assert (len(opened), len(closed)) == (2, 1)
+
+
+async def test_a_proof_from_before_the_question_does_not_answer_it(fake, zk):
+    await zk.sync()
+    await trio.sleep(0.1)
+    await zk._calls.loop.prove(zk.session, "sync")
+    assert zk.session.proofs.latest("sync") == trio.current_time()
