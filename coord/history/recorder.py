@@ -12,7 +12,7 @@ from coord.consensus.log import EntryKind, LogEntry
 from coord.history.changes import Action, Author, ZnodeChange, ZnodeVersion
 from coord.history.scope import CREATES, Part, ReplayScope
 from coord.operations import batch
-from coord.operations.context import Silence
+from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Internal
 from coord.operations.slices import BUDGET, UNBOUNDED, descend
@@ -40,7 +40,7 @@ _NO_REPLICA: Final = 0
 """The origin of the entries that the machine gets."""
 
 
-class WriteOutcome(Silence):
+class WriteOutcome(Audience):
     """Hears what one write did."""
 
     def __init__(self) -> None:

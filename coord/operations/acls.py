@@ -52,8 +52,8 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
         request.scheme,
         request.auth,
         caller.identities,
-        view.settings.super_digest or view.local_super,
-        *digests_among(view.super_users),
+        view.settings.super_digest or view.access.local_super,
+        *digests_among(view.access.super_users),
         algorithms=view.settings.digest_algorithms,
     )
     return b""
@@ -62,15 +62,15 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
 def sasl(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Run one step of a login. The last step adds an identity to the caller."""
     token = decoded(SaslRequest, frame).token or b""
-    if view.begin_login is None:
+    if view.access.begin_login is None:
         # ZooKeeper answers with an empty token, which makes kazoo retry forever.
         raise AuthFailed("SASL is not set up here")
     if caller.login is None:
-        caller.login = view.begin_login(token)
+        caller.login = view.access.begin_login(token)
     answer, name = caller.login.step(token)
     if name is not None:
         caller.login = None
-        caller.identities = gathered(caller.identities, *view.known(Id(SASL, name)))
+        caller.identities = gathered(caller.identities, *view.access.known(Id(SASL, name)))
     return jute.encode(SaslReply(answer))
 
 

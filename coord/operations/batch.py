@@ -34,16 +34,12 @@ Operation = tuple[int, int, bytes, int, int, int]
 
 
 class Bundle(NamedTuple):
-    """Consecutive writes of one origin, inside an entry."""
+    """`size` writes of one origin, inside an entry. Each process start numbers them from 1."""
 
     replica: int
-    """The origin."""
     start: int
-    """The number of the origin's process start."""
     first: int
-    """The number of the first write. Each start counts from 1."""
     size: int
-    """The number of writes."""
     at: int
     """Where the operations begin in the entry."""
     end: int

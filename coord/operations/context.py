@@ -1,14 +1,12 @@
 """The arguments of operations, and the interfaces through which they report to the replica."""
 
-# ruff: noqa: D102  (the base class describes the methods)
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from coord.frozen import define
+from coord.frozen import define, frozen
 from coord.operations.layout import Fields
 from coord.operations.slices import Budget, Slices
 from coord.state.genesis import Settings
@@ -24,38 +22,35 @@ from coord.wire.requests import EntriesReply
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Audience(ABC):
-    """Receives the effects of an entry while it is applied.
+class Audience:
+    """Receives the effects of an entry while it is applied; this base class ignores them.
 
     The order for each operation is: every `changed`, then `ended`, `swept` or `session_attached`,
     then `write_applied`.
     """
 
-    @abstractmethod
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """A znode changed. `event` is an `EventType`; the ACL decides who may see the event."""
 
-    @abstractmethod
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """A write exceeds a quota's limit of "znodes" or "bytes"."""
 
-    @abstractmethod
     def ended(self, session_id: int) -> None:
         """A session is closed or expired."""
 
-    @abstractmethod
     def swept(self, session_id: int) -> None:
-        """The last ephemeral znode is gone of a session that ended in slices."""
+        """A session that ended in slices has lost its last ephemeral znode."""
 
-    @abstractmethod
     def session_attached(self, session_id: int, attachment: int) -> None:
         """A session began or was resumed. Its older connections must close."""
 
-    @abstractmethod
     def write_applied(
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
     ) -> None:
         """Write `n` of an origin is applied: `error` is its code, or 0 with the reply's body."""
+
+
+SILENCE: Final = Audience()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -80,7 +75,6 @@ class Caller:
     deliver: Callable[[int, bytes, int], None]
     """Queues an event for the client: event type, path, zxid (-1 for a missed event)."""
     login: Login | None = None
-    """The SASL login in progress."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -102,6 +96,25 @@ class Backups(ABC):
         raise NotImplementedError
 
 
+@frozen
+class ReplicaAccess:
+    """What one replica grants beyond the replicated settings: backups, logins, super users."""
+
+    backups: Backups | None = None
+    local_super: str | None = None
+    """The super user of this replica's file. It counts only while the ensemble has none."""
+    begin_login: Callable[[bytes], Login] | None = None
+    """Starts a SASL login from its first token. None if SASL is not set up."""
+    super_users: frozenset[Id] = frozenset()
+
+    def known(self, *shown: Id) -> tuple[Id, ...]:
+        """Return the proven identities, with `SUPER` if one of them is a super user."""
+        return (SUPER, *shown) if self.super_users.intersection(shown) else shown
+
+
+NO_ACCESS: Final = ReplicaAccess()
+
+
 @define(eq=False)
 class ReadView:
     """What a read sees: one replica between two operations."""
@@ -111,45 +124,7 @@ class ReadView:
     sessions: SessionTable
     watches: WatchTable
     settings: Settings
-    backups: Backups | None = None
-    """None if this replica serves no backups."""
-    local_super: str | None = None
-    """The super user of this replica's file. It counts only while the ensemble has none."""
-    begin_login: Callable[[bytes], Login] | None = None
-    """Starts a SASL login from its first token. None if SASL is not set up."""
-    super_users: frozenset[Id] = frozenset()
-    """Further super users of this replica."""
-
-    def known(self, *shown: Id) -> tuple[Id, ...]:
-        """Return the proven identities, with `SUPER` if one of them is a super user."""
-        return (SUPER, *shown) if self.super_users.intersection(shown) else shown
-
-
-class Silence(Audience):
-    """An audience that ignores everything."""
-
-    def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
-        pass
-
-    def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
-        pass
-
-    def ended(self, session_id: int) -> None:
-        pass
-
-    def swept(self, session_id: int) -> None:
-        pass
-
-    def session_attached(self, session_id: int, attachment: int) -> None:
-        pass
-
-    def write_applied(
-        self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
-    ) -> None:
-        pass
-
-
-SILENCE: Final[Audience] = Silence()
+    access: ReplicaAccess
 
 
 Change = tuple[int, bytes, int, bytes]

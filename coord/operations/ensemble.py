@@ -7,9 +7,9 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.operations.reconfiguration import is_readable, usual_election_port
-from coord.state.genesis import CONFIG_PATH, SEVENTH_RULES, Settings
+from coord.state.genesis import CONFIG_PATH, SEVENTH_RULES, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
-from coord.state.record import acl_of, stat_of
+from coord.state.record import acl_of
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, Unimplemented
 from coord.wire.numbers import Permission
 from coord.wire.records import Id
@@ -48,9 +48,7 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     try:
         _require_permission(view, caller, needs)
     except NoAuth:
-        record = view.store.get(CONFIG_PATH)
-        assert record is not None, "the tree was founded"
-        if request.config_id not in (-1, stat_of(record).mzxid):
+        if request.config_id not in (-1, configuration_version(view.tree)):
             raise BadVersion from None
         if not is_readable(request):
             raise BadArguments from None
@@ -78,23 +76,23 @@ def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     read every znode and every ACL in full.
     """
     request = decoded(BackupRequest, frame)
-    if view.backups is None:
+    if view.access.backups is None:
         raise Unimplemented
     is_super = SUPER in caller.identities
     if view.settings.super_digest and not is_super:
         raise NoAuth
-    piece = view.backups.piece(caller, request.number, is_super=is_super)
+    piece = view.access.backups.piece(caller, request.number, is_super=is_super)
     return jute.encode(BackupReply(piece))
 
 
 def entries(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Answer with entries of the log. They show all writes, so only the super user may ask."""
     request = decoded(EntriesRequest, frame + bytes(8))  # older askers omit rehearsed_s
-    if view.backups is None:
+    if view.access.backups is None:
         raise Unimplemented
     if SUPER not in caller.identities:
         raise NoAuth
-    return jute.encode(view.backups.entries(request.after, request.rehearsed_s))
+    return jute.encode(view.access.backups.entries(request.after, request.rehearsed_s))
 
 
 def is_shown(acl: bytes, identities: tuple[Id, ...]) -> bool:

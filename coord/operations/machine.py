@@ -14,14 +14,14 @@ Rules
    cannot own ephemeral znodes.
 """
 
-from collections.abc import Callable, Generator, Iterator, KeysView
+from collections.abc import Generator, Iterator, KeysView
 from struct import Struct
 from typing import Final
 
 from coord import jute
 from coord.consensus.configuration import Configuration
 from coord.operations import batch, quotas
-from coord.operations.context import Audience, Backups, Caller, Context, Login, ReadView
+from coord.operations.context import NO_ACCESS, Audience, Caller, Context, ReadView, ReplicaAccess
 from coord.operations.ensemble import configuration_text
 from coord.operations.layout import BODY_AT, PairLayout
 from coord.operations.nodes import DEFERRABLE
@@ -57,11 +57,15 @@ _NEED_NO_SESSION: Final = NEED_NO_SESSION
 class StateMachine:
     """The replicated state of one replica, and the watches of its own clients.
 
-    After installing a snapshot, the replica makes a new machine, without the old watches.
+    After installing a snapshot, the replica makes a new machine.
     """
 
     def __init__(
-        self, store: Store, watches: WatchTable | None = None, budget: Budget = BUDGET
+        self,
+        store: Store,
+        watches: WatchTable | None = None,
+        budget: Budget = BUDGET,
+        access: ReplicaAccess = NO_ACCESS,
     ) -> None:
         self.store = store
         self.watches = WatchTable() if watches is None else watches
@@ -72,25 +76,12 @@ class StateMachine:
         }
         settings = genesis.settings_of(tree)
         quotas.begin(tree, settings.format_level)
-        self._view = ReadView(store, tree, self._sessions, self.watches, settings)
+        self._view = ReadView(store, tree, self._sessions, self.watches, settings, access)
         self._context = Context(tree, self._sessions, settings, budget)
-
-    def offer_backups(self, backups: Backups) -> None:
-        """Let clients take backups from now on."""
-        self._view.backups = backups
-
-    def know_super(self, digest: str | None, others: frozenset[Id] = frozenset()) -> None:
-        """Set this replica's super users. `digest` counts only while the ensemble has none."""
-        self._view.local_super = digest
-        self._view.super_users = others
 
     def known(self, shown: tuple[Id, ...]) -> tuple[Id, ...]:
         """Return the identities of a client whose certificate shows these."""
-        return self._view.known(*shown)
-
-    def admit_logins(self, begin: Callable[[bytes], Login] | None) -> None:
-        """Enable SASL logins, or disable them with None."""
-        self._view.begin_login = begin
+        return self._view.access.known(*shown)
 
     # Entries of the log.
 
@@ -307,8 +298,7 @@ class StateMachine:
         for session_id in sorted(self._sessions.living()):
             listing = self._sessions.ephemeral_listing(session_id)
             try:
-                rows = next_slice(listing)
-                yield session_id, [path_in(row) for row in rows]
+                yield session_id, [path_in(row) for row in next_slice(listing)]
                 while rows := next_slice(listing):
                     yield session_id, [path_in(row) for row in rows]
             finally:

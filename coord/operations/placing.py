@@ -29,11 +29,7 @@ _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 
 def place(context: Context, _needs: int, fields: Fields) -> bytes:
     """Create or change a znode; answer with nothing."""
-    path: bytes = fields[0]
-    data: bytes = fields[1]
-    acl: bytes = fields[2]
-    stat: bytes = fields[3]
-    creates: int = fields[4]
+    path, data, acl, stat, creates, zxid = fields
     if SUPER not in identities_of(context.identities):
         raise NoAuth
     is_own = (path + b"/").startswith(_OWN)
@@ -55,7 +51,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     tree.data_bytes += more_bytes
     if tree.quotas:
         quotas.count(context, path, new_nodes, more_bytes)
-    tree.zxid = max(tree.zxid, fields[5], told[1], told[10])
+    tree.zxid = max(tree.zxid, zxid, told[1], told[10])
     context.changed(int(EventType.NODE_DATA_CHANGED), path, tree.zxid, acl)
     return b""
 

@@ -101,6 +101,10 @@ def _with_line(
         member, election_port = _member(line, now, disks)
         settings = _with_election_port(draft.settings, member, election_port)
         draft = attrs.evolve(draft, settings=settings)
+    return _with_member(draft, member)
+
+
+def _with_member(draft: Configuration, member: EnsembleMember) -> Configuration:
     others = [each for each in draft.members if each.id != member.id]
     return attrs.evolve(draft, members=tuple(sorted([*others, member], key=lambda each: each.id)))
 
@@ -113,9 +117,7 @@ def promoted(now: Configuration, disks: Mapping[int, int]) -> Configuration | No
     for learner in now.members:
         if learner.role == MemberRole.LEARNER and learner.id in disks:
             voter = attrs.evolve(learner, role=MemberRole.VOTER, disk_id=disks[learner.id])
-            members = tuple(voter if m.id == voter.id else m for m in now.members)
-            changed = attrs.evolve(now.alone, members=members)
-            if not fault(changed):
+            if not fault(changed := _with_member(now.alone, voter)):
                 return changed
     return None
 
@@ -125,9 +127,7 @@ def readmitted(now: Configuration, disks: Mapping[int, int]) -> Configuration | 
     for voter in now.members:
         disk_id = disks.get(voter.id, voter.disk_id)
         if voter.role == MemberRole.VOTER and disk_id != voter.disk_id:
-            back = attrs.evolve(voter, disk_id=disk_id)
-            members = tuple(back if m.id == back.id else m for m in now.members)
-            return attrs.evolve(now.alone, members=members)
+            return _with_member(now.alone, attrs.evolve(voter, disk_id=disk_id))
     return None
 
 
@@ -215,10 +215,8 @@ def _wanted_lines(request: ReconfigRequest) -> Iterator[str]:
 
 
 def _numbers(text: str) -> Iterator[int]:
-    for word in re.split(r"[,\s]+", text.strip()):
+    for word in re.findall(r"[^,\s]+", text):
         if not word.isascii() or not word.isdecimal() or len(word) > len(str(ID_MAX)):
-            if not word:
-                continue
             raise WrongChangeError(f"{word[:20]!r} is not a replica id")
         yield int(word)
 

@@ -35,7 +35,7 @@ def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
     context = Context(tree, sessions, settings, UNBOUNDED)
     tree.zxid = (tree.zxid // ZXIDS_APART + 1) * ZXIDS_APART
     tree.time_ms = time_ms
-    for session in sorted(sessions):
+    for session in sorted(sessions.attachments):
         tree.zxid += 1
         end(context, session)
     while sessions.ending:

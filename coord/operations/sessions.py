@@ -48,7 +48,6 @@ class AttachRequest:
     password: Bytes
     """Ignored for a new session."""
     timeout_ms: Int
-    """The session timeout, as negotiated."""
 
 
 @frozen
@@ -60,27 +59,23 @@ class Attached:
     """The number that the connection's writes must name."""
     timeout_ms: Int
     password: Bytes
-    """16 bytes."""
 
 
 @frozen
 class ExpireRequest:
-    """End a silent session, unless it was resumed meanwhile."""
+    """End a session whose attachment was silent, unless it has a newer one."""
 
     session_id: Long
     attachment: Int
-    """The attachment that was silent."""
 
 
 @frozen
 class ReapRequest:
-    """Delete a container or TTL node that is due, unless it has changed."""
+    """Delete a container or TTL node that is due, unless it changed after the leader saw it."""
 
     path: Bytes
     mzxid: Long
-    """As the leader saw it."""
     pzxid: Long
-    """As the leader saw it."""
 
 
 @frozen
@@ -100,16 +95,12 @@ class SweepRequest:
 
 @frozen
 class CountedRequest:
-    """Add the leader's count to a quota, unless the quota was recreated meanwhile."""
+    """Add the znodes and bytes that a quota's usage lacks, unless it was recreated since."""
 
     path: Bytes
-    """The path that it limits."""
     began_zxid: Long
-    """The zxid at which the quota began."""
     nodes: Long
-    """The znodes that its usage lacks."""
     size: Long
-    """The bytes that its usage lacks."""
 
 
 REQUESTS: dict[Internal, type[Any]] = {

@@ -4,7 +4,6 @@ To add an operation, add its request and reply to `coord.wire.requests`, a line 
 `coord.wire.opcodes.EXCHANGES`, a function to a module of this package, and a row here.
 """
 
-from enum import Enum
 from typing import Final
 
 from coord.frozen import frozen
@@ -25,13 +24,8 @@ from coord.operations.sessions import REQUESTS, Internal
 from coord.wire.numbers import CreateFlag, OpCode, Permission
 from coord.wire.opcodes import EXCHANGES
 
-READ, WRITE, CREATE, DELETE, ADMIN = (
-    Permission.READ,
-    Permission.WRITE,
-    Permission.CREATE,
-    Permission.DELETE,
-    Permission.ADMIN,
-)
+READ, WRITE, ADMIN = Permission.READ, Permission.WRITE, Permission.ADMIN
+CREATE, DELETE = Permission.CREATE, Permission.DELETE
 NOTHING: Final = Permission(0)
 """For an operation that checks no permission, or not that of a single znode."""
 
@@ -120,21 +114,6 @@ ROWS: Final[tuple[Write | Read, ...]] = (
 )
 
 
-class RequestKind(Enum):
-    """How a replica handles a request."""
-
-    READ = "answered by the replica that it came to"
-    WRITE = "proposed, then applied by all"
-    REFUSED = "answered with Unimplemented, then the connection is closed"
-
-
-KINDS: Final[dict[int, RequestKind]] = {
-    row.opcode: RequestKind.READ if isinstance(row, Read) else RequestKind.WRITE
-    for row in ROWS
-    if isinstance(row, Read) or row.is_public
-}
-"""What a client may ask for; every other op code is refused."""
-
 ANSWERS: Final[dict[int, tuple[Answer, int]]] = {
     row.opcode: (row.answer, int(row.needs)) for row in ROWS if isinstance(row, Read)
 }
@@ -155,7 +134,8 @@ APPLIES: Final[dict[int, tuple[Apply, int, RequestLayout]]] = {
 LAYOUTS: Final[dict[int, RequestLayout]] = {
     row.opcode: APPLIES[row.opcode][2] for row in ROWS if isinstance(row, Write) and row.is_public
 }
-"""The layouts of the writes that a client may send."""
+"""The writes that a client may send. An op code that is neither here nor in ANSWERS is answered
+with Unimplemented, and its connection is closed."""
 
 TAKE_ROOM: Final = frozenset(
     row.opcode for row in ROWS if isinstance(row, Write) and row.takes_room
@@ -167,11 +147,6 @@ _EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
 
 NEED_NO_SESSION: Final = frozenset(Internal)
 """The writes that a replica proposes in its own name, under no session."""
-
-
-def kind_of(opcode: int) -> RequestKind:
-    """Return how a replica handles this op code."""
-    return KINDS.get(opcode, RequestKind.REFUSED)
 
 
 def takes_room(opcode: int, frame: bytes) -> bool:

@@ -37,7 +37,7 @@ from coord.operations.context import Caller
 from coord.operations.layout import BODY_AT
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, Internal
-from coord.operations.table import KINDS, RequestKind
+from coord.operations.table import LAYOUTS
 from coord.replica.connections import Connection, InFlightRequest, SessionActivity, host_of
 from coord.replica.driver import ClientLimits
 from coord.replica.leases import ReplicaLease
@@ -60,8 +60,7 @@ READ_ONLY_IDS: Final = 1 << 62
 ATTACH: Final = int(Internal.ATTACH)
 NO_OPERATION: Final = internal_operation(Internal.EXPIRE, ExpireRequest(0, 0))
 NEED_LEADER: Final = frozenset(
-    {opcode for opcode, kind in KINDS.items() if kind is RequestKind.WRITE}
-    | {OpCode.SYNC, OpCode.CHECK, OpCode.RECONFIG, OpCode.ALTER, OpCode.DELETE_CONTAINER}
+    {*LAYOUTS, OpCode.SYNC, OpCode.CHECK, OpCode.RECONFIG, OpCode.ALTER, OpCode.DELETE_CONTAINER}
 )
 TOO_MANY: Final = "more clients connect than connects_max allows: some have to try again"
 TOO_MANY_OF_ONE: Final = "it has more connections than connections_per_host allows"
@@ -90,6 +89,7 @@ class Admission:
         refusals: RefusalLog,
     ) -> None:
         self._timeouts_ms = limits.session_timeouts_ms or (2 * tick_ms, 20 * tick_ms)
+        self._read_only_after_ms = max(READ_ONLY_AFTER_MS, tick_ms)
         self._lease = lease
         self._origin = origin
         self._activity = activity
@@ -205,7 +205,7 @@ class Admission:
             self.local.tick(now_ms)
         elif self._lost_ms < 0:
             self._lost_ms = now_ms
-        elif now_ms - self._lost_ms > max(READ_ONLY_AFTER_MS, self._timeouts_ms[0] // 2):
+        elif now_ms - self._lost_ms > self._read_only_after_ms:
             self._begin_read_only(state, connections)
         for connection in list(self.readers):
             if connection.is_heard():

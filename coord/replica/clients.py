@@ -27,7 +27,7 @@ from coord.operations.batch import encode_operation
 from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
-from coord.operations.table import KINDS, RequestKind, kind_of, takes_room, wants_owner
+from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
 from coord.replica.admission import ATTACH, Admission, answer_read_only
 from coord.replica.audit import Audit, entries
 from coord.replica.back_pressure import PORTION_BYTES, BackPressure
@@ -66,7 +66,7 @@ AUTH: Final = int(OpCode.AUTH)
 SASL: Final = int(OpCode.SASL)
 CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 SET_WATCHES: Final = frozenset((OpCode.SET_WATCHES, OpCode.SET_WATCHES2))
-WRITES: Final = frozenset(opcode for opcode, kind in KINDS.items() if kind is RequestKind.WRITE)
+WRITES: Final = frozenset(LAYOUTS)
 
 OPCODE_AT: Final = 4
 BODY_AT: Final = 8
@@ -590,7 +590,7 @@ class Clients(Audience):
 
 
 def _is_unknown(opcode: int, error: int) -> bool:
-    return error == UNIMPLEMENTED and kind_of(opcode) is RequestKind.REFUSED
+    return error == UNIMPLEMENTED and opcode not in WRITES and opcode not in ANSWERS
 
 
 def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:

@@ -24,8 +24,6 @@ Sync = tuple[InFlightRequest, bytes]
 class ReplicaLease:
     """The time of this replica's newest report that the leader has echoed."""
 
-    __slots__ = ("duration_ms", "echoed_ms")
-
     def __init__(self, duration_ms: int) -> None:
         self.duration_ms = duration_ms
         self.echoed_ms = NEVER
@@ -53,8 +51,6 @@ class ReadBarriers:
     2. A barrier passes after that echo. An earlier expiry would have been applied by then, and
        would have cut the connection.
     """
-
-    __slots__ = ("_asked", "_confirmed", "_pings", "_sent_ms", "_token", "waiting")
 
     def __init__(self, start: int) -> None:
         """`start` numbers the replica's process, so that no token is used twice."""

@@ -485,8 +485,6 @@ class RollbackGuard:
     it takes an operator to replace a disk.
     """
 
-    __slots__ = ("_doubted", "_heard")
-
     def __init__(self) -> None:
         self._heard: dict[tuple[int, int], tuple[int, int, int]] = {}
         """By replica id and disk id: the fields of its `DiskProgress`, in their order."""

@@ -25,7 +25,8 @@ class LongSteps:
 
     def __init__(self, origin: Origin) -> None:
         self._origin = origin
-        self._counting: Counting | None = None
+        self.counting: Counting | None = None
+        """The count in progress; each round does one slice of it."""
         self._swept_ms = 0
         self._last_sweep = self._last_count = 0
         """The origin's numbers of the newest SWEEP and the newest COUNTED."""
@@ -39,23 +40,20 @@ class LongSteps:
             for session_id in islice(machine.ending, SWEPT_AT_ONCE):
                 self._last_sweep = self._origin.submit(Internal.SWEEP, SweepRequest(session_id))
 
-    def count(self, machine: StateMachine) -> bool:
-        """Count one slice for a new quota; return whether another slice follows."""
-        if self._counting is None and self._last_count < self._origin.first_pending:
-            self._counting = machine.counting()
-        if self._counting is None:
-            return False
+    def count(self, machine: StateMachine) -> None:
+        """Count one slice for a new quota."""
+        if self.counting is None and self._last_count < self._origin.first_pending:
+            self.counting = machine.counting()
+        if self.counting is None:
+            return
         try:
-            fields = next(self._counting)
+            if fields := next(self.counting):
+                self._last_count = self._origin.submit(Internal.COUNTED, CountedRequest(*fields))
         except StopIteration:
-            self._counting = None
-            return False
-        if fields is not None:
-            self._last_count = self._origin.submit(Internal.COUNTED, CountedRequest(*fields))
-        return True
+            self.counting = None
 
     def stop(self) -> None:
         """Abandon the count, because the leader or the state has changed."""
-        if self._counting is not None:
-            self._counting.close()
-            self._counting = None
+        if self.counting is not None:
+            self.counting.close()
+            self.counting = None

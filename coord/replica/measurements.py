@@ -24,8 +24,6 @@ DIGESTS_KEPT: Final = 1024
 class Durations:
     """A histogram of durations, for what happens once per batch or less often."""
 
-    __slots__ = ("count", "counts", "greatest_ms", "least_ms", "sum_ms")
-
     def __init__(self) -> None:
         self.counts = [0] * (len(BOUNDS_MS) + 1)
         self.count = 0
@@ -62,8 +60,6 @@ class Durations:
 
 class Latency:
     """A histogram of whole ms that is cheap enough to fill for every write."""
-
-    __slots__ = ("_before", "_long", "_short")
 
     def __init__(self) -> None:
         self._before = Durations()

@@ -126,33 +126,30 @@ class BarrierReply:
 
 @record
 class SnapshotOffer:
-    """Leader to a replica that is too far behind: a snapshot follows in chunks."""
+    """Leader to a replica that is too far behind: a snapshot follows in chunks.
+
+    The snapshot is the state after entry `index`. `index_epoch`, `chain` and the encoded
+    `configuration` belong to that entry; `epoch` is the sender's.
+    """
 
     TAG = 135
     transfer: jute.Long
-    """Number of the transfer; chunks and answers carry it."""
     epoch: jute.Long
-    """The sender's epoch."""
     index: jute.Long
-    """The tree is the state after this entry."""
     index_epoch: jute.Long
-    """Epoch of that entry."""
     chain: jute.Unsigned
-    """Chain checksum of that entry."""
     configuration: jute.Buffer
-    """The configuration in force at that entry, encoded."""
     first: jute.TrailingLong = 0
     """The number of the next chunk; not 0 when a transfer resumes."""
 
 
 @record
 class SnapshotChunk:
-    """Leader to replica: the next part of a snapshot."""
+    """Leader to replica: the next part of a snapshot, numbered from 0."""
 
     TAG = 136
     transfer: jute.Long
     number: jute.Long
-    """Chunks count from 0."""
     last: jute.Bool
     content: jute.Buffer
     """A chunk from storage, with its own checksum; None: the sender has aborted the transfer."""
@@ -179,12 +176,11 @@ class TreeRequest:
 
 @record
 class ChangeRequest:
-    """Replica to leader: a client asks for other members or quorums. Since format level 7."""
+    """Replica to leader: a client's RECONFIG or ALTER. Since format level 7."""
 
     TAG = 139
     token: jute.Long
     opcode: jute.Int
-    """RECONFIG, or coord's own ALTER."""
     request: jute.Bytes
     """The encoded request; the client's permission is already checked."""
 
@@ -205,13 +201,12 @@ class ChangeReply:
 
 @record
 class MemberAddresses:
-    """Replica to leader: the sender's addresses. Since format level 7."""
+    """Replica to leader: the sender's addresses, as host:port. Since format level 7."""
 
     TAG = 141
     peer_address: jute.Name
-    """host:port for other replicas."""
     client_address: jute.Name
-    """host:port for clients; "" if its file names none."""
+    """Empty if its file names none."""
 
 
 @record
@@ -228,30 +223,12 @@ class Pong:
     TAG = 143
 
 
-_OWN: tuple[type, ...] = (
-    Hello,
-    LinkRefusal,
-    Forward,
-    Report,
-    Echo,
-    BarrierRequest,
-    BarrierReply,
-    SnapshotOffer,
-    SnapshotChunk,
-    SnapshotAnswer,
-    TreeRequest,
-    ChangeRequest,
-    ChangeReply,
-    MemberAddresses,
-    Ping,
-    Pong,
-)
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
 """Read from any version, so that both sides can log which versions they speak."""
 _LACKING: Final = bytes(32)
 """Older versions send shorter messages, whose missing fields are read as 0. (A refusal of version 3
 ends in a Bool, which yields no RefusalGround here; its reason says enough.)"""
-_BY_TAG: dict[int, type] = {cls.TAG: cls for cls in _OWN}  # type: ignore[attr-defined]
+_BY_TAG: Final = {cls.TAG: cls for cls in list(globals().values()) if hasattr(cls, "TAG")}
 
 
 encode = consensus_messages.encode

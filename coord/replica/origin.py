@@ -44,8 +44,6 @@ class OvertakenError(Exception):
 class Origin:
     """The pending writes of one replica, each with the request that awaits its reply, if any."""
 
-    __slots__ = ("first_pending", "pending", "pending_bytes", "replica", "start", "unsent")
-
     def __init__(self, replica: int, start: int) -> None:
         self.replica = replica
         self.start = start

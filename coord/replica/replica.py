@@ -28,6 +28,7 @@ from coord.consensus.effects import NOTHING, Effects, InstalledSnapshot, Persist
 from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
 from coord.consensus.node import Node
 from coord.consensus.settings import NodeSettings, Recovered
+from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
 from coord.replica.changes import Changes
 from coord.replica.clients import Clients
@@ -58,7 +59,7 @@ from coord.replica.messages import (
 from coord.replica.origin import Origin
 from coord.replica.sessions import SessionTracker
 from coord.replica.silence import SilenceWatch
-from coord.replica.transfers import TRANSFER_MESSAGES, SnapshotStore, Transfers
+from coord.replica.transfers import SnapshotStore, Transfers
 from coord.replica.write_path import WritePath
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES
 from coord.state.store import Store
@@ -89,6 +90,7 @@ class Replica:
         self.settings = settings
         self.id: int = settings.node.id
         self._driver = driver
+        self._trees = trees
         self.measurements = measurements or Measurements()
         self.machine = _machine_of(recovered.store, WatchTable(), settings, driver)
         self.applied = recovered.applied
@@ -115,7 +117,9 @@ class Replica:
         self._silence = SilenceWatch(node, links, settings.node.election_ms)
         self.idleness = Idleness(settings.node, node, lease, links)
         self.reload = Reload(node, links, trees, is_needed=recovered.lacks_state)
-        self.transfers = Transfers(node, links, trees, self.reload, driver.complain)
+        self.transfers = Transfers(
+            node, links, trees, self.reload.snapshot_received, driver.complain
+        )
         self.sessions = SessionTracker(
             node, origin, lease, reserve, clients.activity, driver.wall_ms
         )
@@ -138,8 +142,6 @@ class Replica:
         """Committed entries that wait for the next round (rule 5)."""
         self._has_started = self._has_applied = False
         """Whether the first round is over, and whether this later round has applied an entry."""
-        self._is_counting = False
-        """Whether the leader is counting znodes for a quota, one slice in each round."""
 
     def _receivers_by_type(self) -> dict[type, Callable[[int, Any], None]]:
         return {
@@ -153,6 +155,7 @@ class Replica:
             MemberAddresses: self.changes.placed,
             Ping: self._silence.pinged,
             Pong: self._silence.ponged,
+            **self.transfers.receivers,
         }
 
     @property
@@ -173,7 +176,7 @@ class Replica:
     @property
     def can_go_on(self) -> bool:
         """Whether the next round is due at once, even without input."""
-        if self._unapplied or self._is_counting:
+        if self._unapplied or self._long_steps.counting is not None:
             return True
         return self.clients.back_pressure.can_go_on or (
             self.writes.awaits_link and not self.links.is_busy(self._leader)
@@ -225,8 +228,8 @@ class Replica:
         if now_ms >= tick_ms:
             self._ticked_ms = now_ms
             self._tick()
-        elif self._is_counting:
-            self._is_counting = self._long_steps.count(self.machine)
+        elif self._long_steps.counting is not None:
+            self._long_steps.count(self.machine)
         if self._unapplied:
             self._apply_some()
             self._pass_barriers()
@@ -261,7 +264,7 @@ class Replica:
                 self.changes.raise_level()
             if level >= SEVENTH_RULES:
                 self.node.allow_windows()
-            self._is_counting = self._long_steps.count(self.machine)
+            self._long_steps.count(self.machine)
             self.changes.tick(now_ms, level)
             self._answer_asked()
         lost_ms = 2 * self.settings.node.election_ms  # a message can be lost without any sign
@@ -337,8 +340,6 @@ class Replica:
             self.node.receive(link.peer, message)
         elif (receiver := self._receivers.get(type(message))) is not None:
             receiver(link.peer, message)
-        elif isinstance(message, TRANSFER_MESSAGES):
-            self.transfers.received(link.peer, message)
         elif isinstance(message, LinkRefusal):
             self.links.refused(link, message)
         else:
@@ -378,7 +379,7 @@ class Replica:
         for snapshot in effects.snapshots:
             self.transfers.send(snapshot.peer, snapshot.epoch)
         for name in effects.discard:
-            self.transfers.discard(name)
+            self._trees.discard(name)
         if effects.apply or effects.confirmed:
             self._pass_barriers()
 
@@ -419,7 +420,7 @@ class Replica:
         self.transfers.give_up_receiving()
         self._unapplied.clear()
         self.node.may_apply = True
-        self._stop_long_steps()
+        self._long_steps.stop()
         store = self._driver.install()
         self.machine = _machine_of(store, self.machine.watches, self.settings, self._driver)
         self.clients.installed(self.machine)
@@ -428,10 +429,6 @@ class Replica:
         self.configuration = snapshot.configuration.encode()
         self.sessions.installed(snapshot.index)
         self.reload.end()
-
-    def _stop_long_steps(self) -> None:
-        self._long_steps.stop()
-        self._is_counting = False
 
     def _go_on_reloading(self) -> None:
         """Turn clients away until a snapshot has arrived; then apply the entries behind it."""
@@ -448,8 +445,9 @@ class Replica:
         self._leader, self._leader_epoch = leader, epoch
         self.measurements.led_by(leader, self.now_ms)
         self.writes.led_by(leader)
-        self._stop_long_steps()
-        self._lose_changes()
+        self._long_steps.stop()
+        self.changes.forget()
+        self.clients.pending_changes.lose()
         self.sessions.led_by(leader, self.machine, self.now_ms)
         if leader:
             self._send_writes_again()
@@ -521,10 +519,6 @@ class Replica:
         for request, reply in self.clients.pending_changes.passed(self.applied.index):
             self.clients.change_answered(request, reply.error, reply.body)
 
-    def _lose_changes(self) -> None:
-        self.changes.forget()
-        self.clients.pending_changes.lose()
-
     def _tell_addresses(self, *, own: bool) -> None:
         level = self.machine.settings.format_level
         for message in self.changes.address_messages(self._leader, level, own=own):
@@ -534,12 +528,10 @@ class Replica:
 def _machine_of(
     store: Store, watches: WatchTable, settings: ReplicaSettings, driver: Driver
 ) -> StateMachine:
-    machine = StateMachine(store, watches, settings.budget)
-    machine.know_super(settings.super_digest, settings.super_users)
-    machine.admit_logins(settings.begin_login)
-    if driver.backups is not None:
-        machine.offer_backups(driver.backups)
-    return machine
+    access = ReplicaAccess(
+        driver.backups, settings.super_digest, settings.begin_login, settings.super_users
+    )
+    return StateMachine(store, watches, settings.budget, access)
 
 
 def _node_of(

@@ -65,7 +65,6 @@ would take the receiver for stalled."""
 CHUNKS_UNDER_WAY: Final = 4
 """Chunks sent and not answered: enough to keep the receiver's disk busy, little memory."""
 GIVE_UP: Final = -1
-TRANSFER_MESSAGES: Final = (SnapshotOffer, SnapshotChunk, SnapshotAnswer, TreeRequest)
 
 
 class TransferBrokenError(Exception):
@@ -118,13 +117,6 @@ class SnapshotStore(Protocol):
 
     def discard(self, name: str) -> None:
         """Remove a received tree that is not needed."""
-
-
-class SnapshotReceiver(Protocol):
-    """Decides what a complete snapshot is used for."""
-
-    def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
-        """Take a snapshot that is stored and flushed."""
 
 
 class _Standstill:
@@ -194,20 +186,18 @@ class _CatchingUp:
     """The entries are no longer kept once the log or the applied bytes pass these limits."""
 
 
+@define(eq=False)
 class _Receiving:
-    def __init__(
-        self, peer: int, offer: SnapshotOffer, target: SnapshotSink, begun_ms: int
-    ) -> None:
-        self.peer = peer
-        self.offer = offer
-        self.target = target
-        self.begun_ms = begun_ms
-        self.next_number = 0
-        self.size = 0
-        self.answered = 0
-        """How many chunks are stored."""
-        self.standstill = _Standstill()
-        self.is_linked = True
+    peer: int
+    offer: SnapshotOffer
+    target: SnapshotSink
+    begun_ms: int
+    standstill: _Standstill
+    next_number: int = 0
+    size: int = 0
+    answered: int = 0
+    """How many chunks are stored."""
+    is_linked: bool = True
 
     def goes_on_with(self, offer: SnapshotOffer) -> bool:
         """Whether an offer on a new link resumes this transfer (T5)."""
@@ -232,14 +222,15 @@ class Transfers:
         node: Node,
         links: Links,
         trees: SnapshotStore,
-        receiver: SnapshotReceiver,
+        deliver: Callable[[InstalledSnapshot], None],
         complain: Callable[[str], None] = lambda _line: None,
     ) -> None:
+        """`deliver` takes each incoming snapshot once it is flushed."""
         self._complain = complain
         self._node = node
         self._links = links
         self._trees = trees
-        self._receiver = receiver
+        self._deliver = deliver
         self._sending: dict[int, _Sending] = {}
         self._catching_up: dict[int, _CatchingUp] = {}
         self.delivered: dict[int, int] = {}
@@ -250,7 +241,7 @@ class Transfers:
         """The sender and the number of the last complete incoming transfer."""
         self._now_ms = 0
         self._last_transfer = 0
-        self._handlers: dict[type, Callable[[int, Any], None]] = {
+        self.receivers: dict[type, Callable[[int, Any], None]] = {
             SnapshotOffer: self._offered,
             SnapshotChunk: self._chunk,
             SnapshotAnswer: self._answered,
@@ -287,13 +278,8 @@ class Transfers:
         receiving = self._receiving
         return (receiving.peer, receiving.size) if receiving is not None else (0, 0)
 
-    def received(self, peer: int, message: Any) -> None:
-        """Handle one of the TRANSFER_MESSAGES."""
-        self._handlers[type(message)](peer, message)
-
-    def discard(self, name: str) -> None:
-        """Delete a received tree that consensus does not need."""
-        self._trees.discard(name)
+    def _tell(self, peer: int, message: object) -> None:
+        self._links.send(peer, encode(message))
 
     def give_up_receiving(self) -> None:
         """Abandon the incoming snapshot, because another one is being installed."""
@@ -322,7 +308,7 @@ class Transfers:
         if sending is not None:
             sending.is_linked = True
             for message in (sending.offer(), *sending.under_way):
-                self._links.send(peer, encode(message))
+                self._tell(peer, message)
 
     def tick(self, now_ms: int, *, is_filling: bool = False) -> None:
         """Give up on stalled peers; `is_filling`: a disk of this replica has little room left."""
@@ -382,26 +368,21 @@ class Transfers:
             self._node.transfer_ended(peer)
             return
         self._sending[peer] = sending
-        self._links.send(peer, encode(sending.offer()))
+        self._tell(peer, sending.offer())
         self._send_chunks(peer, sending)
 
     def _send_chunks(self, peer: int, sending: _Sending) -> None:
         while sending.following is not None and len(sending.under_way) < CHUNKS_UNDER_WAY:
-            content = sending.following
+            transfer, number, content = sending.transfer, sending.next_number, sending.following
             try:
                 sending.following = sending.next_chunk()
             except TransferBrokenError:
                 # The receiver must be told: it asks for nothing else while it waits for chunks.
-                broken = SnapshotChunk(
-                    sending.transfer, sending.next_number, last=True, content=None
-                )
-                self._links.send(peer, encode(broken))
+                self._tell(peer, SnapshotChunk(transfer, number, last=True, content=None))
                 self._end_sending(peer)
                 return
-            chunk = SnapshotChunk(
-                sending.transfer, sending.next_number, sending.following is None, content
-            )
-            self._links.send(peer, encode(chunk))
+            chunk = SnapshotChunk(transfer, number, sending.following is None, content)
+            self._tell(peer, chunk)
             sending.next_number += 1
             sending.under_way.append(chunk)
 
@@ -451,7 +432,8 @@ class Transfers:
             return  # that transfer is abandoned or complete, and `_chunk` answers accordingly
         self._taken = None
         if receiving is None:
-            self._receiving = _Receiving(peer, message, self._trees.receive(), self._now_ms)
+            target = self._trees.receive()
+            self._receiving = _Receiving(peer, message, target, self._now_ms, _Standstill())
             return
         # A leader of an earlier release that is elected again replaces its own offer, and would do
         # so at every heartbeat. Once its chunks are refused, it begins anew and keeps to that.
@@ -466,7 +448,7 @@ class Transfers:
         """Make the sender of the waiting offer ask again what this replica needs."""
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
-            self._links.send(waiting.peer, encode(SnapshotAnswer(waiting.transfer, GIVE_UP)))
+            self._tell(waiting.peer, SnapshotAnswer(waiting.transfer, GIVE_UP))
 
     def _chunk(self, peer: int, message: SnapshotChunk) -> None:
         receiving, waiting = self._receiving, self._waiting
@@ -476,10 +458,10 @@ class Transfers:
             (receiving.peer, receiving.offer.transfer) != (peer, message.transfer)
         ):
             number = message.number if self._taken == (peer, message.transfer) else GIVE_UP
-            self._links.send(peer, encode(SnapshotAnswer(message.transfer, number)))
+            self._tell(peer, SnapshotAnswer(message.transfer, number))
             return
         if message.number < receiving.answered:  # its answer was lost (T5)
-            self._links.send(peer, encode(SnapshotAnswer(message.transfer, message.number)))
+            self._tell(peer, SnapshotAnswer(message.transfer, message.number))
             return
         if message.number < receiving.next_number:
             return  # it is being stored, and answered then
@@ -510,7 +492,7 @@ class Transfers:
         offer = receiving.offer
         self._receiving, self._taken = None, (receiving.peer, offer.transfer)
         self._answer(receiving, message.number)
-        self._receiver.snapshot_received(
+        self._deliver(
             InstalledSnapshot(
                 index=offer.index,
                 epoch=offer.index_epoch,
@@ -523,10 +505,8 @@ class Transfers:
 
     def _answer(self, receiving: _Receiving, number: int) -> None:
         receiving.answered += 1
-        if not receiving.is_linked:
-            return  # T5
-        answer = SnapshotAnswer(receiving.offer.transfer, number)
-        self._links.send(receiving.peer, encode(answer))
+        if receiving.is_linked:  # T5
+            self._tell(receiving.peer, SnapshotAnswer(receiving.offer.transfer, number))
 
     def _give_up(self, receiving: _Receiving) -> None:
         receiving.target.abandon()

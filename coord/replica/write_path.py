@@ -208,8 +208,6 @@ class WritePath:
 class ProposalQueue:
     """The bundles that wait for an entry, in the order of their arrival."""
 
-    __slots__ = ("_bytes", "_waiting", "newest_size", "operations")
-
     def __init__(self) -> None:
         self._waiting: deque[tuple[int, bytes]] = deque()
         self._bytes = self.operations = 0
@@ -305,8 +303,6 @@ class PeerLatency:
 
     A leader measures from its own flush to the commit; a follower, a round trip to the leader.
     """
-
-    __slots__ = ("_ms", "_stored", "_stored_ms")
 
     def __init__(self) -> None:
         self._ms = 0.0

@@ -40,14 +40,10 @@ class DictStore(Store):
         self.put(path, record)
 
     def put(self, path: bytes, record: bytes) -> None:
-        nodes = self._nodes
-        if path not in nodes and path != b"/":
+        if path not in self._nodes and path != b"/":
             parent, _, name = path.rpartition(b"/")
-            names = self._names.get(parent)
-            if names is None:
-                names = self._names[parent] = {}
-            names[name] = None
-        nodes[path] = record
+            self._names.setdefault(parent, {})[name] = None
+        self._nodes[path] = record
 
     def delete(self, path: bytes) -> None:
         del self._nodes[path]

@@ -178,41 +178,22 @@ def with_text(record: bytes, path: bytes, text: bytes) -> bytes:
     return _sealed(path, content)
 
 
-def with_children_created(record: bytes, path: bytes, zxid: int, count: int) -> tuple[bytes, int]:
-    """Return a parent's record after `count` creates, and the change of its checksum."""
+def with_children(record: bytes, path: bytes, zxid: int, creates: int, deletes: int) -> bytes:
+    """Return a parent's record after children were created and deleted, the last one at `zxid`."""
     at = len(record) - STAT_SIZE
     cversion: int = read_i32_be(record, at + CVERSION)
     content = BytesWriter()
     content.append(record[KIND_AT])
     write_i64_be(content, read_i64_be(record, TTL_AT))
-    write_i64_be(content, read_i64_be(record, CREATES_AT) + count)
+    write_i64_be(content, read_i64_be(record, CREATES_AT) + creates)
     content.write(record[ACL_LENGTH_AT : at + CVERSION])
-    write_i32_be(content, wrapped(cversion + count))
-    return _with_child_count(content, record, path, zxid, count)
-
-
-def with_children_deleted(record: bytes, path: bytes, zxid: int, count: int) -> tuple[bytes, int]:
-    """Return a parent's record after `count` deletes, and the change of its checksum."""
-    at = len(record) - STAT_SIZE
-    cversion: int = read_i32_be(record, at + CVERSION)
-    content = BytesWriter()
-    content.write(record[HEAD_AT : at + CVERSION])
-    write_i32_be(content, wrapped(cversion + count))
-    return _with_child_count(content, record, path, zxid, -count)
-
-
-def _with_child_count(
-    content: BytesWriter, record: bytes, path: bytes, zxid: int, children: int
-) -> tuple[bytes, int]:
-    """Write the fields behind cversion: numChildren changes by `children`, pzxid is `zxid`."""
-    at = len(record) - STAT_SIZE
+    write_i32_be(content, wrapped(cversion + creates + deletes))
     write_i32_be(content, read_i32_be(record, at + AVERSION))
     write_i64_be(content, read_i64_be(record, at + OWNER))
     write_i32_be(content, read_i32_be(record, at + DATA_LENGTH))
-    write_i32_be(content, read_i32_be(record, at + CHILDREN) + children)
+    write_i32_be(content, read_i32_be(record, at + CHILDREN) + creates - deletes)
     write_i64_be(content, zxid)
-    new = _sealed(path, content)
-    return new, checksum_of(new) - checksum_of(record)
+    return _sealed(path, content)
 
 
 def with_acl(record: bytes, path: bytes, acl: bytes) -> bytes:
@@ -299,8 +280,7 @@ def owner_of(record: bytes) -> int:
 
 def ttl_of(record: bytes) -> int:
     """Return the time to live in milliseconds; 0 unless the kind is TTL."""
-    ttl_ms: int = HEAD.unpack_from(record, HEAD_AT)[1]
-    return ttl_ms
+    return read_i64_be(record, TTL_AT)
 
 
 def creates_of(record: bytes) -> int:

@@ -22,7 +22,6 @@ LOCAL_IDS: Final = range(1 << 61, 1 << 62)
 BARRED: Final = (1 << 31) - 1
 """The attachment of a barred session: it is over, and its row stays to refuse late writes."""
 
-_SESSION_ID: Final = Struct(">q")
 _VALUE: Final = Struct(">Ii")
 """attachment, timeout_ms"""
 
@@ -33,12 +32,11 @@ class SessionRecord:
 
     attachment: int
     timeout_ms: int
-    """As negotiated."""
 
 
 def password_of(password_key: bytes, session_id: int) -> bytes:
     """Return the password that resumes a session."""
-    return hmac.digest(password_key, _SESSION_ID.pack(session_id), "sha256")[:PASSWORD_SIZE]
+    return hmac.digest(password_key, rows.session_key(session_id), "sha256")[:PASSWORD_SIZE]
 
 
 def path_in(row: bytes) -> bytes:
@@ -69,12 +67,6 @@ class SessionTable:
         }
         """A copy of the table ENDING. The session that has waited longest comes first."""
 
-    def __len__(self) -> int:
-        return len(self.attachments)
-
-    def __iter__(self) -> Iterator[int]:
-        return iter(self.attachments)
-
     @property
     def living_count(self) -> int:
         """The number of sessions that are not barred."""
@@ -94,9 +86,8 @@ class SessionTable:
     def open(self, timeout_ms: int) -> int:
         """Create a session and return its id."""
         self._tree.last_session += 1
-        session_id = self._tree.last_session
-        self._put(session_id, 1, timeout_ms)
-        return session_id
+        self.adopt(self._tree.last_session, timeout_ms)
+        return self._tree.last_session
 
     def adopt(self, session_id: int, timeout_ms: int) -> None:
         """Add a session that already has an id."""

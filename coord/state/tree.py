@@ -59,7 +59,6 @@ class TreeState(NamedTuple):
     node_count: int
     """Number of znodes, the root included (ZooKeeper reports one more)."""
     ephemeral_count: int
-    """Number of ephemeral znodes."""
     data_bytes: int
     """Bytes of all paths and data: ZooKeeper's approximate_data_size."""
     sum: int
@@ -71,48 +70,7 @@ Savepoint = tuple[Store, UndoLog, tuple[int, ...], dict[bytes, int]]
 
 
 class DataTree:
-    """The state of one replica in a store."""
-
-    __slots__ = (
-        "_counted_depth",
-        "_deeper_changes",
-        "_deferred_deletes",
-        "_grandchildren",
-        "_grandparent",
-        "_last_change",
-        "_parent",
-        "_parent_path",
-        "_quota_lengths",
-        "data_bytes",
-        "deferred",
-        "digest",
-        "ephemeral_count",
-        "last_session",
-        "node_count",
-        "quotas",
-        "store",
-        "sum",
-        "time_ms",
-        "usage",
-        "zxid",
-    )
-
-    zxid: int
-    time_ms: int
-    last_session: int
-    node_count: int
-    ephemeral_count: int
-    data_bytes: int
-    sum: int
-    # As in `TreeState`.
-    digest: int
-    """As of the last `save`."""
-    deferred: int
-    """The number of creates and deletes that their parent's record does not count yet."""
-    quotas: set[bytes]
-    """The paths that have a quota. `coord.operations.quotas` maintains them through `limit`."""
-    usage: dict[bytes, tuple[int, int]]
-    """Unwritten quota usage: path of the `zookeeper_stats` znode -> (znodes, bytes)."""
+    """The state of one replica in a store; its counters are those of `TreeState`."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -122,26 +80,24 @@ class DataTree:
         self._grandparent = b""
         self._grandchildren = 0
         self.deferred = 0
+        """The number of creates and deletes that their parent's record does not count yet."""
         self._deferred_deletes = 0  # the deletes among them
-        self.quotas = set()
+        self.quotas: set[bytes] = set()
+        """The paths that have a quota. `coord.operations.quotas` maintains them through `limit`."""
         self._quota_lengths: list[int] = []  # the lengths of their paths, sorted
-        self.usage = {}
-        self._parent_path = b""
-        self._parent = b""
+        self.usage: dict[bytes, tuple[int, int]] = {}
+        """Unwritten quota usage: path of the `zookeeper_stats` znode -> (znodes, bytes)."""
+        self._parent_path = self._parent = b""
         self._last_change = 0
         depth = self.row(Table.META, DEPTH_KEY)
         self._counted_depth = 0 if depth is None else depth[0]  # 0: all levels
         stored = self.row(Table.META, STATE_KEY)
-        (
-            self.zxid,
-            self.time_ms,
-            self.last_session,
-            self.node_count,
-            self.ephemeral_count,
-            self.data_bytes,
-            self.sum,
-        ) = (0, 0, 0, 0, 0, 0, 0) if stored is None else _STATE.unpack(stored)
+        state = counts_in(stored or bytes(_STATE.size))
+        self.zxid, self.time_ms, self.last_session = state.zxid, state.time_ms, state.last_session
+        self.node_count, self.ephemeral_count = state.node_count, state.ephemeral_count
+        self.data_bytes, self.sum = state.data_bytes, state.sum
         self.digest = self.sum + rows.term_of(Table.META, STATE_KEY, self._state())
+        """As of the last `save`."""
 
     def save(self) -> None:
         """Write all that is deferred, then the state row. Every entry ends with this."""
@@ -234,18 +190,13 @@ class DataTree:
     def write_deferred(self) -> None:
         """Write the deferred update of the parent, and the quota usage."""
         if self.deferred:
-            path, new, deletes = self._parent_path, self._parent, self._deferred_deletes
+            path, old, deletes = self._parent_path, self._parent, self._deferred_deletes
             creates = self.deferred - deletes
             self.deferred = self._deferred_deletes = 0
-            if creates:
-                new, moved = znode.with_children_created(new, path, self._last_change, creates)
-                self.sum += moved
-            if deletes:
-                new, moved = znode.with_children_deleted(new, path, self._last_change, deletes)
-                self.sum += moved
-                if new[KIND_AT] > _EPHEMERAL:
-                    self._list(path, new)
-            self.store.put(path, new)
+            new = znode.with_children(old, path, self._last_change, creates, deletes)
+            if deletes and new[KIND_AT] > _EPHEMERAL:
+                self._list(path, new)
+            self.replace(path, old, new)
             self._count_deeper(path, creates - deletes)
         if self.usage:
             self._save_usage()
@@ -280,8 +231,7 @@ class DataTree:
     def set_data(self, path: bytes, old: bytes, data: bytes) -> bytes:
         """Replace the data of a node; return its Stat."""
         new, stat = znode.with_data(old, path, data, self.zxid, self.time_ms)
-        self.store.put(path, new)
-        self.sum += checksum_of(new) - checksum_of(old)
+        self.replace(path, old, new)
         # Only the data changed its length.
         self.data_bytes += len(new) - len(old)
         if old[KIND_AT] > _EPHEMERAL:  # its age starts again
@@ -295,10 +245,10 @@ class DataTree:
         self.replace(path, old, new)
         return new[-STAT_SIZE:]
 
-    def replace(self, path: bytes, old: bytes | None, new: bytes) -> None:
+    def replace(self, path: bytes, old: bytes, new: bytes) -> None:
         """Put a record and update the digest, but none of the counters."""
         self.store.put(path, new)
-        self.sum += checksum_of(new) - (0 if old is None else checksum_of(old))
+        self.sum += checksum_of(new) - checksum_of(old)
 
     def descendants(self, path: bytes, record: bytes) -> int | None:
         """Return the number of descendants; None if the znode is too deep to have a count."""

@@ -32,6 +32,7 @@ class WatchKind(IntFlag):
 
 
 _ONE_SHOT: Final = int(WatchKind.DATA | WatchKind.CHILDREN)
+_LASTING: Final = int(WatchKind.PERSISTENT | WatchKind.RECURSIVE)
 _RECURSIVE: Final = int(WatchKind.RECURSIVE)
 _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 _BELOW: Final = 0
@@ -40,22 +41,16 @@ _BELOW: Final = 0
 # The kinds of watches that each event triggers on its own path.
 _TRIGGERED_BY: Final = {
     _BELOW: _RECURSIVE,
-    int(EventType.NODE_CREATED): int(WatchKind.DATA | WatchKind.PERSISTENT | WatchKind.RECURSIVE),
-    int(EventType.NODE_DELETED): int(
-        WatchKind.DATA | WatchKind.CHILDREN | WatchKind.PERSISTENT | WatchKind.RECURSIVE
-    ),
-    int(EventType.NODE_DATA_CHANGED): int(
-        WatchKind.DATA | WatchKind.PERSISTENT | WatchKind.RECURSIVE
-    ),
-    int(EventType.NODE_CHILDREN_CHANGED): int(WatchKind.CHILDREN | WatchKind.PERSISTENT),
+    int(EventType.NODE_CREATED): int(WatchKind.DATA) | _LASTING,
+    int(EventType.NODE_DELETED): _ONE_SHOT | _LASTING,
+    int(EventType.NODE_DATA_CHANGED): int(WatchKind.DATA) | _LASTING,
+    _CHILDREN_CHANGED: int(WatchKind.CHILDREN | WatchKind.PERSISTENT),
 }
 
 _NAMED_BY: Final = {
     WatcherType.CHILDREN: int(WatchKind.CHILDREN),
     WatcherType.DATA: int(WatchKind.DATA),
-    WatcherType.ANY: int(
-        WatchKind.DATA | WatchKind.CHILDREN | WatchKind.PERSISTENT | WatchKind.RECURSIVE
-    ),
+    WatcherType.ANY: _ONE_SHOT | _LASTING,
     WatcherType.PERSISTENT: int(WatchKind.PERSISTENT),
     WatcherType.PERSISTENT_RECURSIVE: int(WatchKind.RECURSIVE),
 }

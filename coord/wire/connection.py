@@ -35,7 +35,6 @@ KEPT_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 during that time stays far below it."""
 
 PASSWORD_BYTES: Final = 16
-"""Length of a session's password."""
 
 _REQUEST_HEADER_BYTES: Final = 8
 _REPLY_HEADER_BYTES: Final = 16
@@ -79,10 +78,9 @@ SERVER_TRANSITIONS: dict[tuple[ServerState, ServerStep], ServerState] = {
 
 @frozen
 class Command:
-    """A four-letter word: answer with text and close the connection."""
+    """A word of `COMMANDS`: answer with text and close the connection."""
 
     word: str
-    """One of `COMMANDS`."""
 
 
 ServerEvent = Command | ConnectRequest | bytes
@@ -134,17 +132,10 @@ class ServerConnection:
 
     def receive(self, data: bytes) -> Sequence[ServerEvent]:
         """Take the bytes that arrived; return the complete events, in order."""
-        if self._state is ServerState.OPEN and not self._kept:
-            try:
-                return self._frames.feed(data)
-            except FrameError:
-                self._go(ServerStep.BREAK)
-                raise
-        if self._state is ServerState.CLOSED:
-            return []
-        self._kept += data
         try:
-            return self._receive_kept()
+            if self._state is ServerState.OPEN and not self._kept:
+                return self._frames.feed(data)
+            return self._receive_kept(data)
         except FrameError:
             self._go(ServerStep.BREAK)
             raise
@@ -162,7 +153,10 @@ class ServerConnection:
         self._go(ServerStep.REFUSE)
         return self._response(ConnectResponse(0, 0, 0, bytes(PASSWORD_BYTES)))
 
-    def _receive_kept(self) -> Sequence[ServerEvent]:
+    def _receive_kept(self, data: bytes) -> Sequence[ServerEvent]:
+        if self._state is ServerState.CLOSED:
+            return []
+        self._kept += data
         if self._state is ServerState.OPEN:
             kept, self._kept = bytes(self._kept), bytearray()
             return self._frames.feed(kept)
@@ -266,11 +260,9 @@ class Notification:
     """The change's zxid; -1 from ZooKeeper up to 3.8, and for an event missed while
     disconnected."""
     event: WatcherEvent
-    """What happened, and where."""
 
 
 ClientEvent = ConnectResponse | Reply | Notification
-"""What arrives at a client."""
 
 
 class ClientConnection:

@@ -10,50 +10,36 @@ import attrs
 
 from coord import jute
 from coord.frozen import frozen
+from coord.wire import requests as r
 from coord.wire.numbers import OpCode
 from coord.wire.records import MultiHeader
-from coord.wire.requests import (
-    CheckRequest,
-    Create2Reply,
-    CreateReply,
-    CreateRequest,
-    CreateTtlRequest,
-    DeleteRequest,
-    ErrorReply,
-    GetChildrenReply,
-    GetChildrenRequest,
-    GetDataReply,
-    GetDataRequest,
-    SetDataReply,
-    SetDataRequest,
-)
 
 WRITES: dict[OpCode, type[Any]] = {
-    OpCode.CREATE: CreateRequest,
-    OpCode.CREATE2: CreateRequest,
-    OpCode.CREATE_CONTAINER: CreateRequest,
-    OpCode.CREATE_TTL: CreateTtlRequest,
-    OpCode.DELETE: DeleteRequest,
-    OpCode.SET_DATA: SetDataRequest,
-    OpCode.CHECK: CheckRequest,
+    OpCode.CREATE: r.CreateRequest,
+    OpCode.CREATE2: r.CreateRequest,
+    OpCode.CREATE_CONTAINER: r.CreateRequest,
+    OpCode.CREATE_TTL: r.CreateTtlRequest,
+    OpCode.DELETE: r.DeleteRequest,
+    OpCode.SET_DATA: r.SetDataRequest,
+    OpCode.CHECK: r.CheckRequest,
 }
 """The operations that a multi may contain."""
 
 READS: dict[OpCode, type[Any]] = {
-    OpCode.GET_DATA: GetDataRequest,
-    OpCode.GET_CHILDREN: GetChildrenRequest,
+    OpCode.GET_DATA: r.GetDataRequest,
+    OpCode.GET_CHILDREN: r.GetChildrenRequest,
 }
 """The operations that a multiRead may contain."""
 
 RESULTS: dict[OpCode, type[Any] | None] = {
-    OpCode.ERROR: ErrorReply,
-    OpCode.CREATE: CreateReply,
-    OpCode.CREATE2: Create2Reply,
+    OpCode.ERROR: r.ErrorReply,
+    OpCode.CREATE: r.CreateReply,
+    OpCode.CREATE2: r.Create2Reply,
     OpCode.DELETE: None,
-    OpCode.SET_DATA: SetDataReply,
+    OpCode.SET_DATA: r.SetDataReply,
     OpCode.CHECK: None,
-    OpCode.GET_DATA: GetDataReply,
-    OpCode.GET_CHILDREN: GetChildrenReply,
+    OpCode.GET_DATA: r.GetDataReply,
+    OpCode.GET_CHILDREN: r.GetChildrenReply,
 }
 """The results in their replies. Every create but the plain one answers as create2."""
 
@@ -64,22 +50,18 @@ _END = bytes.fromhex("ffffffff 01 ffffffff")  # MultiHeader(opcode=-1, done=True
 
 @frozen
 class MultiOperation:
-    """One operation of a multi or a multiRead."""
+    """One operation of a multi or a multiRead; `WRITES` or `READS` has its request's class."""
 
     opcode: OpCode
-    """A key of `WRITES` or `READS`."""
     request: object
-    """An instance of that key's class."""
 
 
 @frozen
 class MultiResult:
-    """The result of one operation."""
+    """The result of one operation; `RESULTS` has its reply's class."""
 
     opcode: OpCode
-    """A key of `RESULTS`."""
     reply: object | None
-    """An instance of that key's class, or None."""
 
 
 @frozen
@@ -148,7 +130,7 @@ def encode_multi_reply(results: tuple[MultiResult, ...]) -> bytes:
     """Return the body of the reply to a multi or a multiRead."""
     parts = []
     for each in results:
-        error = each.reply.code if isinstance(each.reply, ErrorReply) else 0
+        error = each.reply.code if isinstance(each.reply, r.ErrorReply) else 0
         parts.append(jute.encode(MultiHeader(each.opcode, done=False, error=error)))
         if each.reply is not None:
             parts.append(jute.encode(each.reply))

@@ -9,28 +9,25 @@ from coord.jute import Bool, Buffer, Int, Long, Text, TrailingBool
 
 @frozen
 class StatRecord:
-    """What is known of a znode besides its data: 68 bytes. Source: data.Stat."""
+    """A znode's metadata: 68 bytes. Source: data.Stat.
+
+    `czxid` and `ctime` date its creation, `mzxid` and `mtime` the last change of its data. Times
+    are milliseconds since 1970. `version` counts the changes of its data, `aversion` of its ACL.
+    """
 
     czxid: Long
-    """zxid of its creation."""
     mzxid: Long
-    """zxid of the last change of its data."""
     ctime: Long
-    """Time of its creation: milliseconds since 1970."""
     mtime: Long
-    """Time of the last change of its data: milliseconds since 1970."""
     version: Int
-    """Number of changes of its data."""
     cversion: Int
     """Number of children created and deleted."""
     aversion: Int
-    """Number of changes of its ACL."""
     ephemeral_owner: Long
     """Session that owns an ephemeral znode; 0 for all others."""
     data_length: Int
     """Length of its data in bytes; 0 for null as well."""
     num_children: Int
-    """Number of its children."""
     pzxid: Long
     """zxid of the last creation or deletion of a child."""
 
@@ -47,21 +44,18 @@ class Id:
 
 @frozen
 class Acl:
-    """One entry of an ACL. Source: data.ACL."""
+    """One entry of an ACL: an identity and its sum of `Permission`. Source: data.ACL."""
 
     perms: Int
-    """A sum of `Permission`."""
     id: Id
-    """The identity that has these permissions."""
 
 
 @frozen
 class ClientInfo:
-    """One identity of a client. Source: data.ClientInfo."""
+    """One identity of a client, without secrets. Source: data.ClientInfo."""
 
     auth_scheme: Text
     user: Text
-    """The name within the scheme, without secrets."""
 
 
 @frozen
@@ -127,12 +121,10 @@ class ConnectResponse:
 
 @frozen
 class WatcherEvent:
-    """The body of a notification. Source: proto.WatcherEvent."""
+    """A notification: an `EventType`, a `KeeperState` and a path. Source: proto.WatcherEvent."""
 
     event_type: Int
-    """An `EventType`."""
     state: Int
-    """A `KeeperState`."""
     path: Text
 
 

@@ -2,6 +2,13 @@
 
 `coord.wire.opcodes` maps op codes to them. A request without a body has a class without fields; a
 reply without a body has no class. Source: zookeeper.jute, module proto.
+
+Fields that recur:
+
+- `version`: the version that the znode, or in a setACL its ACL, must have; -1 for any.
+- `watch`: also set a one-shot watch. That of an exists reports the creation, too.
+- `acl` in a request is neither null nor empty. `stat` in a reply is the Stat after the write.
+- `children` and `paths` come in any order. The path of a sequential znode includes its number.
 """
 
 from typing import Final
@@ -15,15 +22,13 @@ from coord.wire.records import Acl, ClientInfo, StatRecord
 
 @frozen
 class CreateRequest:
-    """Make a znode; also the body of create2 and createContainer. Source: CreateRequest."""
+    """Make a znode, as a `CreateFlag` says; also the body of create2 and createContainer."""
 
     path: Name
     """For a sequential znode, the number is appended to it."""
     data: Buffer
     acl: Vector[Acl]
-    """Neither null nor empty."""
     flags: Int
-    """A `CreateFlag`."""
 
 
 @frozen
@@ -31,7 +36,6 @@ class CreateReply:
     """Answers create. Source: CreateResponse."""
 
     path: Name
-    """Including the sequence number."""
 
 
 @frozen
@@ -39,7 +43,6 @@ class Create2Reply:
     """Answers create2, createContainer and createTTL. Source: Create2Response."""
 
     path: Name
-    """Including the sequence number."""
     stat: StatRecord
 
 
@@ -57,7 +60,6 @@ class DeleteRequest:
 
     path: Name
     version: Int
-    """The version it must have; -1 for any."""
 
 
 # Data.
@@ -69,7 +71,6 @@ class ExistsRequest:
 
     path: Name
     watch: Bool
-    """Whether to be told of its next change, creation included."""
 
 
 @frozen
@@ -85,7 +86,6 @@ class GetDataRequest:
 
     path: Name
     watch: Bool
-    """Whether to be told of its next change."""
 
 
 @frozen
@@ -103,7 +103,6 @@ class SetDataRequest:
     path: Name
     data: Buffer
     version: Int
-    """The version it must have; -1 for any."""
 
 
 @frozen
@@ -111,7 +110,6 @@ class SetDataReply:
     """Answers setData. Source: SetDataResponse."""
 
     stat: StatRecord
-    """After the change."""
 
 
 @frozen
@@ -120,7 +118,6 @@ class CheckRequest:
 
     path: Name
     version: Int
-    """The version it must have; -1 for any."""
 
 
 @frozen
@@ -147,7 +144,6 @@ class GetChildrenRequest:
 
     path: Name
     watch: Bool
-    """Whether to be told when a child comes or goes."""
 
 
 @frozen
@@ -155,7 +151,6 @@ class GetChildrenReply:
     """Answers getChildren. Source: GetChildrenResponse."""
 
     children: Items[Name]
-    """In any order."""
 
 
 @frozen
@@ -164,17 +159,14 @@ class GetChildren2Request:
 
     path: Name
     watch: Bool
-    """Whether to be told when a child comes or goes."""
 
 
 @frozen
 class GetChildren2Reply:
-    """Answers getChildren2. Source: GetChildren2Response."""
+    """Answers getChildren2, with the parent's Stat. Source: GetChildren2Response."""
 
     children: Items[Name]
-    """In any order."""
     stat: StatRecord
-    """The parent's Stat."""
 
 
 @frozen
@@ -204,7 +196,6 @@ class GetEphemeralsReply:
     """Answers getEphemerals. Source: GetEphemeralsResponse."""
 
     paths: Items[Name]
-    """In any order."""
 
 
 # Permissions and identities.
@@ -232,9 +223,7 @@ class SetAclRequest:
 
     path: Name
     acl: Vector[Acl]
-    """Neither null nor empty."""
     version: Int
-    """The ACL version it must have; -1 for any."""
 
 
 @frozen
@@ -242,7 +231,6 @@ class SetAclReply:
     """Answers setACL. Source: SetACLResponse."""
 
     stat: StatRecord
-    """After the change."""
 
 
 @frozen
@@ -253,7 +241,6 @@ class AuthRequest:
     """0; of no effect."""
     scheme: Text
     auth: Buffer
-    """The credential, in the terms of the scheme."""
 
 
 @frozen
@@ -289,30 +276,26 @@ class WhoAmIReply:
 
 @frozen
 class AddWatchRequest:
-    """Set a persistent watch. Source: AddWatchRequest."""
+    """Set a watch of an `AddWatchMode`, even on a missing znode. Source: AddWatchRequest."""
 
     path: Name
-    """The znode, which may be missing."""
     mode: Int
-    """An `AddWatchMode`."""
 
 
 @frozen
 class CheckWatchesRequest:
-    """Ask whether this connection watches. Source: CheckWatchesRequest."""
+    """Ask whether this connection has a watch of a `WatcherType`. Source: CheckWatchesRequest."""
 
     path: Name
     watcher_type: Int
-    """A `WatcherType`."""
 
 
 @frozen
 class RemoveWatchesRequest:
-    """Remove watches of this connection. Source: RemoveWatchesRequest."""
+    """Remove this connection's watches of a `WatcherType`. Source: RemoveWatchesRequest."""
 
     path: Name
     watcher_type: Int
-    """A `WatcherType`."""
 
 
 @frozen
@@ -322,21 +305,17 @@ class SetWatchesRequest:
     relative_zxid: Long
     """The last zxid that the client saw. The server delivers later changes at once."""
     data_watches: Vector[Name]
-    """Paths whose data was watched."""
     exist_watches: Vector[Name]
     """Paths whose creation was watched."""
     child_watches: Vector[Name]
-    """Paths whose children were watched."""
 
 
 @frozen
 class SetWatches2Request(SetWatchesRequest):
-    """Also restores persistent watches. Source: SetWatches2."""
+    """Also restores persistent watches, without their missed events. Source: SetWatches2."""
 
     persistent_watches: Vector[Name]
-    """Their missed events are not delivered."""
     recursive_watches: Vector[Name]
-    """Their missed events are not delivered."""
 
 
 # Sessions and the ensemble.
@@ -437,15 +416,13 @@ class AlterRequest:
 
 @frozen
 class MemberTold:
-    """A member in an `AlterReply`."""
+    """A member in an `AlterReply`. Its addresses are host:port."""
 
     id: Int
     role: Name
     """"voter", "observer" or "learner"."""
     peer_address: Name
-    """host:port for the other replicas."""
     client_address: Name
-    """host:port for clients."""
     is_whole: Bool
     """It is a voter, it answers, and it has the disk that the configuration names."""
     is_level: Bool
@@ -454,16 +431,13 @@ class MemberTold:
 
 @frozen
 class EnsembleTold:
-    """An ensemble in an `AlterReply`."""
+    """An ensemble in an `AlterReply`: its members by id, its quorum system and its settings."""
 
     members: Items[MemberTold]
-    """Sorted by id."""
     quorums: Name
-    """The quorum system."""
     ttl: Bool
     """Whether znodes may have a time to live."""
     has_super: Bool
-    """Whether there is a super user."""
 
 
 @frozen

@@ -2,13 +2,15 @@
 
 from collections.abc import Iterable
 
+import attrs
+
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.operations import batch
 from coord.operations.context import Audience, Caller
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, Internal, ReapRequest
-from coord.operations.table import RequestKind, kind_of
+from coord.operations.table import ANSWERS
 from coord.state.dict_store import DictStore
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.permissions import may_read
@@ -58,6 +60,11 @@ def founded(settings: Settings = SETTINGS) -> StateMachine:
     machine = StateMachine(StrictStore())
     machine.configure(configuration(settings), TIME_MS)
     return machine
+
+
+def grant(machine: StateMachine, **access: object) -> None:
+    """Change the `ReplicaAccess` of a machine that a fixture has made."""
+    machine._view.access = attrs.evolve(machine._view.access, **access)
 
 
 class RecordingAudience(Audience):
@@ -115,7 +122,7 @@ class MachineClient:
     def ask_bytes(self, opcode: int, body: bytes) -> bytes:
         frame = (7).to_bytes(4) + opcode.to_bytes(4, signed=True) + body
         machine = self.server.machine
-        if kind_of(opcode) is RequestKind.READ:
+        if opcode in ANSWERS:
             return machine.answer(self.caller, opcode, frame)
         machine.check(opcode, frame)
         return self.server.write(self.operation(opcode, body))

@@ -8,7 +8,7 @@ from coord.state.permissions import SUPER
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
 from coord.wire.requests import SaslRequest
-from tests.operations.server import SETTINGS
+from tests.operations.server import SETTINGS, grant
 from tests.operations.shell import MachineShell, answers
 
 BOB = "digest:bob:X1SKGw3XQQSIPMZRf5lW7e07VPY="
@@ -117,8 +117,8 @@ class OneStepLogin(Login):
 
 def test_each_login_starts_anew_and_only_a_named_user_becomes_the_super_user():
     shell = MachineShell()
-    shell.server.machine.admit_logins(OneStepLogin)
-    shell.server.machine.know_super(None, frozenset({Id("sasl", "root")}))
+    grant(shell.server.machine, begin_login=OneStepLogin)
+    grant(shell.server.machine, super_users=frozenset({Id("sasl", "root")}))
     client = shell.connection(1)
     for user, is_super in (("bob", False), ("root", True)):
         client.ask(OpCode.SASL, SaslRequest(user.encode()))
@@ -129,6 +129,6 @@ def test_each_login_starts_anew_and_only_a_named_user_becomes_the_super_user():
 def test_the_super_user_of_a_replicas_file_counts_only_while_the_ensemble_has_none():
     for of_ensemble, is_super in ((None, True), (SETTINGS.super_digest, False)):
         shell = MachineShell(attrs.evolve(SETTINGS, super_digest=of_ensemble))
-        shell.server.machine.know_super(digest_id(b"root:old"))
+        grant(shell.server.machine, local_super=digest_id(b"root:old"))
         shell.run("auth digest root:old")
         assert (SUPER in shell.connection(1).caller.identities) == is_super

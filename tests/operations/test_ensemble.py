@@ -10,7 +10,14 @@ from coord.state.genesis import FORMAT_LEVEL
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import OpCode
 from coord.wire.requests import EntriesReply, EntriesRequest, PingRequest, ReconfigRequest
-from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, configuration, error_of
+from tests.operations.server import (
+    SETTINGS,
+    TIME_MS,
+    RecordingAudience,
+    configuration,
+    error_of,
+    grant,
+)
 from tests.operations.shell import MachineShell
 
 
@@ -97,8 +104,8 @@ class OneEntryBackups(Backups):
 
 def test_only_a_super_user_reads_the_log_even_if_the_ensemble_has_none():
     shell = MachineShell(attrs.evolve(SETTINGS, super_digest=None))
-    shell.server.machine.offer_backups(OneEntryBackups())
-    shell.server.machine.know_super(SETTINGS.super_digest)
+    grant(shell.server.machine, backups=OneEntryBackups())
+    grant(shell.server.machine, local_super=SETTINGS.super_digest)
     with pytest.raises(NoAuth):
         shell.connection(1).ask(OpCode.ENTRIES, EntriesRequest(0))
     shell.run("auth digest super:test")

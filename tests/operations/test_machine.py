@@ -14,7 +14,7 @@ from coord.operations import batch
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import AttachRequest, Internal
-from coord.operations.table import KINDS, RequestKind
+from coord.operations.table import ANSWERS, LAYOUTS
 from coord.state.dict_store import DictStore
 from coord.state.tree import recompute_digest
 from coord.wire import requests as r
@@ -262,7 +262,7 @@ def mangled(draw) -> tuple[int, bytes]:
         piece = draw(st.sampled_from([b"", b"\0", b"\xff", b"\xff" * 4, b"/", b"\x7f" * 4]))
         body[at : at + draw(st.integers(0, 4))] = piece
     if draw(st.booleans()):
-        opcode = draw(st.sampled_from(sorted(KINDS)))
+        opcode = draw(st.sampled_from(sorted([*ANSWERS, *LAYOUTS])))
     return opcode, bytes(body)
 
 
@@ -277,7 +277,7 @@ def test_whatever_check_lets_through_apply_handles(requests):
     for opcode, body in requests:
         frame = bytes(4) + opcode.to_bytes(4, signed=True) + body
         try:
-            if KINDS[opcode] is RequestKind.READ:
+            if opcode in ANSWERS:
                 assert isinstance(machine.answer(caller, opcode, frame), bytes)
             else:
                 machine.check(opcode, frame)

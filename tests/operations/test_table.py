@@ -7,7 +7,6 @@ import pytest
 from coord import jute
 from coord.operations import table
 from coord.operations.sessions import Internal
-from coord.operations.table import RequestKind, kind_of
 from coord.wire.errors import Unimplemented
 from coord.wire.multi import READS, WRITES, MultiOperation, MultiRequest
 from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
@@ -29,7 +28,7 @@ def test_every_operation_has_exactly_one_row():
 def test_no_client_may_ask_for_it(opcode):
     shell = MachineShell()
     machine = shell.server.machine
-    assert kind_of(opcode) is RequestKind.REFUSED
+    assert opcode not in table.ANSWERS | table.LAYOUTS
     with pytest.raises(Unimplemented):
         machine.check(opcode, bytes(100))
     with pytest.raises(Unimplemented):

@@ -135,7 +135,7 @@ class Served:
 
     is_audited = False
 
-    def __init__(self, store: DictStore | None = None, **limits: Any) -> None:
+    def __init__(self, store: DictStore | None = None, tick_ms: int = 2000, **limits: Any) -> None:
         """`limits` are the fields of `ClientLimits`."""
         self.watches = WatchTable()
         self.machine = StateMachine(DictStore() if store is None else store, self.watches)
@@ -145,7 +145,7 @@ class Served:
         self.clients = Clients(
             self.machine,
             ClientLimits(**limits),
-            tick_ms=2000,
+            tick_ms=tick_ms,
             origin=Origin(1, 1),
             lease=ReplicaLease(1000),
             barriers=ReadBarriers(1),

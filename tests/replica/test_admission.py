@@ -297,10 +297,16 @@ def test_a_local_session_that_was_barred_here_has_expired_for_a_reader_too():
     assert greeted(served, session_id, password).session.timeout_ms == 0
 
 
-def test_with_long_timeouts_a_replica_waits_longer_before_it_is_read_only():
-    served = Served(session_timeouts_ms=(20_000, 40_000))
+@pytest.mark.parametrize(
+    ("tick_ms", "timeouts_ms", "after_ms"),
+    [(2000, (60_000, 120_000), 2000), (10_000, (100, 40_000), 10_000), (100, None, 2000)],
+)
+def test_read_only_begins_after_2_s_or_a_tick_whatever_the_session_timeouts(
+    tick_ms, timeouts_ms, after_ms
+):
+    served = Served(tick_ms=tick_ms, session_timeouts_ms=timeouts_ms)
     served.pass_time(LEASE_OVER_MS)
-    for duration_ms, is_read_only in ((10_000, False), (1, True)):
+    for duration_ms, is_read_only in ((after_ms, False), (1, True)):
         served.pass_time(duration_ms)
         assert served.clients.admission.is_read_only == is_read_only
 

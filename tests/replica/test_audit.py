@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord import jute
-from coord.operations.table import KINDS, RequestKind
+from coord.operations.table import LAYOUTS
 from coord.replica import audit
 from coord.replica.messages import ChangeReply
 from coord.state.permissions import SUPER, gathered
@@ -66,7 +66,7 @@ def test_each_change_is_told_with_its_outcome(opcode, request_, told, served, cl
 
 
 def test_every_write_of_a_client_has_a_name():
-    writes = {opcode for opcode, kind in KINDS.items() if kind is RequestKind.WRITE}
+    writes = set(LAYOUTS)
     assert writes <= audit.OPERATIONS.keys()
 
 

@@ -14,6 +14,7 @@ from coord.state.permissions import digest_id
 from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
+from tests.operations.server import grant
 from tests.replica.ensemble import ServedEnsemble
 
 FOURTH = "server.4=p4:1:1001:participant;c4:1"
@@ -187,7 +188,7 @@ def test_who_does_not_answer_is_not_told_to_be_there(ensemble):
 
 def test_a_file_names_the_super_user_while_the_ensemble_has_none():
     ensemble = ServedEnsemble.led(3, founded_with={"super_digest": None})
-    ensemble[2].clients.machine.know_super(digest_id(b"super:secret"))
+    grant(ensemble[2].clients.machine, local_super=digest_id(b"super:secret"))
     client = superuser(ensemble, 2)
     assert alter(ensemble, client, f"super_digest={digest_id(b'super:other')}").refusal == ""
     request = AlterRequest(ReconfigRequest("ttl=true", None, None, -1), is_trial=False)

@@ -17,6 +17,7 @@ from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Id
 from coord.wire.requests import AuthRequest, CreateRequest, SaslReply, SaslRequest
+from tests.operations.server import grant
 from tests.replica.served import OPEN, Served, ServedClient, limited
 
 
@@ -266,8 +267,8 @@ def test_a_replica_may_demand_that_its_clients_say_who_they_are(served, lines, a
 
 def test_a_super_user_is_known_by_a_certificate_or_a_login(served):
     admin, bob = Id("x509", "CN=admin"), Id("sasl", "bob")
-    served.machine.know_super(None, frozenset((admin, bob)))
-    served.machine.admit_logins(lambda _token: InstantLogin())
+    grant(served.machine, super_users=frozenset((admin, bob)))
+    grant(served.machine, begin_login=lambda _token: InstantLogin())
     by_certificate = served.clients.opened(NOWHERE, "10.0.0.1:999", (admin,))
     another = served.clients.opened(NOWHERE, "10.0.0.1:999", (Id("x509", "CN=other"),))
     client = served.attached()

@@ -182,6 +182,6 @@ def test_a_count_that_was_stopped_lets_its_state_go_and_begins_anew():
 
     steps = LongSteps(Origin(1, 1))
     for state in ("old", "new"):
-        assert steps.count(SimpleNamespace(counting=partial(counting, state)))
+        steps.count(SimpleNamespace(counting=partial(counting, state)))
         steps.stop()
     assert counted == ["old", "closed", "new", "closed"]

@@ -9,7 +9,7 @@ from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, S
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.outbox import SLICED_MAX, UNDER_WAY_MAX
 from coord.state.dict_store import DictStore, ListedValues
-from coord.state.record import with_children_created
+from coord.state.record import with_children
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
 from coord.wire.records import WatcherEvent
@@ -79,7 +79,7 @@ def grow(served: Served, store: DictStore, parent: str, names: list[str]) -> Non
     path = parent.encode()
     record = child = store.get(path)
     for name in names:
-        record, _ = with_children_created(record, path, served.machine.zxid, 1)
+        record = with_children(record, path, served.machine.zxid, 1, 0)
         store.put(path + b"/" + name.encode(), child)
     store.put(path, record)
 

@@ -16,6 +16,10 @@ from tests.replica.served import SETTINGS
 PEER = 2
 
 
+def tell(transfers: Transfers, peer: int, message: object) -> None:
+    transfers.receivers[type(message)](peer, message)
+
+
 def tree(index, chunks=(b"all",)):
     """The state after that entry."""
     left = iter(chunks)
@@ -63,7 +67,9 @@ def stock(leader):
 
 @pytest.fixture
 def transfers(leader, stock):
-    return Transfers(leader, SimpleNamespace(send=lambda _peer, _frame: None), stock, leader)
+    return Transfers(
+        leader, SimpleNamespace(send=lambda _peer, _frame: None), stock, leader.snapshot_received
+    )
 
 
 def transferred(transfers, leader):
@@ -71,7 +77,7 @@ def transferred(transfers, leader):
     transfers.send(PEER, 1)
     leader.last_index = 50_000
     assert transfers.lowest_index == 100
-    transfers.received(PEER, SnapshotAnswer(1, 0))
+    tell(transfers, PEER, SnapshotAnswer(1, 0))
 
 
 def test_a_peer_that_has_its_snapshot_keeps_the_log_that_grew_meanwhile(transfers, leader):
@@ -83,7 +89,7 @@ def test_a_peer_that_has_its_snapshot_keeps_the_log_that_grew_meanwhile(transfer
     leader.flushed = 40_000
     transfers.send(PEER, 1)  # another tree, in place of that
     assert transfers.lowest_index == 40_000
-    transfers.received(PEER, SnapshotAnswer(2, 0))
+    tell(transfers, PEER, SnapshotAnswer(2, 0))
     leader.stored = 50_000
     assert transfers.lowest_index is None
 
@@ -91,7 +97,7 @@ def test_a_peer_that_has_its_snapshot_keeps_the_log_that_grew_meanwhile(transfer
 def test_who_takes_in_more_than_is_added_is_waited_for(transfers, leader, stock):
     transfers.send(PEER, 1)
     leader.last_index, stock.applied_bytes = 1_000_000, 10 * module.CATCHING_UP_BYTES_MAX
-    transfers.received(PEER, SnapshotAnswer(1, 0))
+    tell(transfers, PEER, SnapshotAnswer(1, 0))
     leader.last_index, leader.stored = 1_900_000, 990_000
     stock.applied_bytes = 19 * module.CATCHING_UP_BYTES_MAX
     assert transfers.lowest_index == 990_000
@@ -99,10 +105,10 @@ def test_who_takes_in_more_than_is_added_is_waited_for(transfers, leader, stock)
 
 def test_the_log_is_not_kept_for_who_gives_up_nor_by_who_leads_no_more(transfers, leader):
     transfers.send(PEER, 1)
-    transfers.received(PEER, SnapshotAnswer(1, GIVE_UP))
+    tell(transfers, PEER, SnapshotAnswer(1, GIVE_UP))
     assert transfers.lowest_index is None
     transfers.send(PEER, 1)
-    transfers.received(PEER, SnapshotAnswer(2, 0))
+    tell(transfers, PEER, SnapshotAnswer(2, 0))
     leader.leads = False
     assert transfers.lowest_index is None
 
@@ -142,8 +148,8 @@ def test_whoever_receives_is_told_that_a_transfer_is_broken_off(leader, stands_s
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, _done: None)
     export = (lambda index: tree(index, [b"chunk"] * 9)) if stands_still else breaking_tree
     stock = SimpleNamespace(applied_bytes=0, export=export, receive=lambda: importing)
-    sender = Transfers(leader, links, stock, leader)
-    receiver = Transfers(leader, links, stock, leader)
+    sender = Transfers(leader, links, stock, leader.snapshot_received)
+    receiver = Transfers(leader, links, stock, leader.snapshot_received)
 
     sender.send(PEER, 1)
     if stands_still:
@@ -151,13 +157,13 @@ def test_whoever_receives_is_told_that_a_transfer_is_broken_off(leader, stands_s
         for still_ms, kept in ((0, 0), (limit_ms, 0), (limit_ms + 1, None)):
             sender.tick(1 + still_ms)
             assert sender.lowest_index == kept
-        sender.received(PEER, SnapshotAnswer(1, 0))
+        tell(sender, PEER, SnapshotAnswer(1, 0))
     assert sender.lowest_index is None
     offer, *chunks = [decode(frame) for frame in frames]
-    receiver.received(1, offer)
+    tell(receiver, 1, offer)
     assert receiver.is_receiving
     for chunk in chunks:
-        receiver.received(1, chunk)
+        tell(receiver, 1, chunk)
     assert not receiver.is_receiving
 
 
@@ -166,17 +172,19 @@ def test_an_offer_waits_while_another_sender_goes_on(leader):
     said: list[tuple[int, int]] = []
     links = SimpleNamespace(send=lambda peer, frame: said.append((peer, decode(frame).number)))
     importing = SimpleNamespace(abandon=lambda: None, feed=lambda _chunk, done: done(True))
-    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing), leader)
+    receiver = Transfers(
+        leader, links, SimpleNamespace(receive=lambda: importing), leader.snapshot_received
+    )
     offer = SnapshotOffer(1, 1, 100, 1, 7, b"")
     for message in (offer, SnapshotChunk(1, 0, False, b"")):
         for peer in (1, 3):
-            receiver.received(peer, message)
+            tell(receiver, peer, message)
     for now_ms in (100, 200, 201):  # it has sent for 100 ms, and is waited for as long
         assert said == [(1, 0)]
         receiver.tick(now_ms)
     assert said == [(1, 0), (1, GIVE_UP), (3, GIVE_UP)]
     for is_taken in (True, False):  # a leader of an earlier release replaces its own without end
-        receiver.received(1, offer)
+        tell(receiver, 1, offer)
         assert receiver.is_receiving == is_taken
 
 
@@ -185,16 +193,18 @@ def test_a_sender_is_told_of_nothing_before_it_goes_on(leader):
     said, stored = [], []
     links = SimpleNamespace(send=lambda _peer, frame: said.append(decode(frame).number))
     importing = SimpleNamespace(feed=lambda _chunk, done: stored.append(done))
-    receiver = Transfers(leader, links, SimpleNamespace(receive=lambda: importing), leader)
+    receiver = Transfers(
+        leader, links, SimpleNamespace(receive=lambda: importing), leader.snapshot_received
+    )
     chunks = [SnapshotChunk(1, number, False, b"") for number in (0, 1)]
     for message in (SnapshotOffer(1, 1, 100, 1, 7, b""), *chunks):
-        receiver.received(1, message)
+        tell(receiver, 1, message)
     stored[0](True)
     receiver.peer_lost(1)
     stored[1](True)
     assert said == [0]
     for message in (SnapshotOffer(1, 1, 100, 1, 7, b"", first=1), chunks[1]):
-        receiver.received(1, message)
+        tell(receiver, 1, message)
     assert said == [0, 1]
 
 
@@ -224,7 +234,7 @@ class Receiver:
     def __init__(self, leader):
         self.said, self.trees, self.abandoned = [], [], 0
         self.snapshot_received = self.trees.append
-        self.transfers = Transfers(leader, self, self, self)
+        self.transfers = Transfers(leader, self, self, self.snapshot_received)
 
     def send(self, peer, frame):
         self.said.append((peer, decode(frame).number))
@@ -243,7 +253,7 @@ class Receiver:
 
     def hear(self, peer, *messages):
         for message in messages:
-            self.transfers.received(peer, message)
+            tell(self.transfers, peer, message)
 
 
 OFFER = SnapshotOffer(1, 1, 100, 1, 7, configuration(SETTINGS, (1,)))
@@ -296,9 +306,9 @@ def test_a_transfer_that_is_over_gives_its_view_of_the_tree_back(transfers, stoc
     view.close = lambda: closed.append(True)
     stock.export = lambda _least_index: view
     transfers.send(PEER, 1)
-    transfers.received(PEER, SnapshotAnswer(2, answer))  # of another transfer
+    tell(transfers, PEER, SnapshotAnswer(2, answer))  # of another transfer
     assert not closed
-    transfers.received(PEER, SnapshotAnswer(1, answer))
+    tell(transfers, PEER, SnapshotAnswer(1, answer))
     assert closed
 
 

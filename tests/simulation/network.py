@@ -16,7 +16,7 @@ from tests.simulation.invariants import SAID, require
 DIAL_AGAIN_US = 30_000
 NAMES = (
     {tag: cls.__name__ for tag, cls in MESSAGES.items()}
-    | {cls.TAG: cls.__name__ for cls in peer_messages._OWN}
+    | {tag: cls.__name__ for tag, cls in peer_messages._BY_TAG.items()}
     | {peer_messages.LinkRefusal.TAG: "Refusal of a link"}
 )
 """Every kind of message, by its tag."""

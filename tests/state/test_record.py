@@ -40,23 +40,22 @@ def test_the_layout_is_what_the_module_says():
 
 
 @pytest.mark.parametrize("cversion", [7, INT_MAX - 1, INT_MAX])
-def test_many_births_are_as_one_after_the_other(cversion):
+def test_many_creates_and_deletes_are_as_one_after_the_other(cversion):
     one_by_one = old = record(cversion=cversion)
-    total = 0
     for zxid in (50, 51, 52):
-        one_by_one, moved = znode.with_children_created(one_by_one, b"/a", zxid, 1)
-        total += moved
-    assert znode.with_children_created(old, b"/a", 52, 3) == (one_by_one, total)
+        one_by_one = znode.with_children(one_by_one, b"/a", zxid, 1, 0)
+    one_by_one = znode.with_children(one_by_one, b"/a", 53, 0, 1)
+    assert znode.with_children(old, b"/a", 53, 3, 1) == one_by_one
 
 
 def test_counting_goes_on_beyond_32_bits():
     parent = record(cversion=INT_MAX)
-    assert znode.stat_of(znode.with_children_created(parent, b"/a", 50, 1)[0]).cversion == INT_MIN
-    assert znode.stat_of(znode.with_children_deleted(parent, b"/a", 50, 1)[0]).cversion == INT_MIN
+    assert znode.stat_of(znode.with_children(parent, b"/a", 50, 1, 0)).cversion == INT_MIN
+    assert znode.stat_of(znode.with_children(parent, b"/a", 50, 0, 1)).cversion == INT_MIN
     old = record()
     at = znode.CREATES_AT
     many = sealed(b"/a", old[4:at] + (2**31 - 1).to_bytes(8) + old[at + 8 :])
-    assert znode.creates_of(znode.with_children_created(many, b"/a", 1, 1)[0]) == 2**31
+    assert znode.creates_of(znode.with_children(many, b"/a", 1, 1, 0)) == 2**31
 
 
 @pytest.mark.parametrize(
@@ -75,8 +74,8 @@ def test_every_change_leaves_an_intact_record(data, version, zxid, acl):
     old = record(version=version)
     for new in (
         znode.with_data(old, b"/a", buffer(data), zxid, zxid)[0],
-        znode.with_children_created(old, b"/a", zxid, 1)[0],
-        znode.with_children_deleted(old, b"/a", zxid, 1)[0],
+        znode.with_children(old, b"/a", zxid, 1, 0),
+        znode.with_children(old, b"/a", zxid, 0, 1),
         znode.with_acl(old, b"/a", acl),
     ):
         assert znode.is_intact(b"/a", new)

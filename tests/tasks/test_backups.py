@@ -27,7 +27,7 @@ from coord.tasks.log_retention import LOG_KEPT_ENTRIES
 from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.numbers import OpCode
 from coord.wire.requests import BackupRequest, EntriesReply, EntriesRequest
-from tests.operations.server import SETTINGS
+from tests.operations.server import SETTINGS, grant
 from tests.state.trees import SETTINGS as NO_SUPER
 from tests.storage.survivors import StoredReplica
 
@@ -66,7 +66,7 @@ class ManualCheckpointer:
 def offering(folder, settings, script):
     """A replica that has run a script and offers backups; it ends with the test."""
     made = StoredReplica(folder, settings)
-    made.server.machine.offer_backups(LiveBackups(ManualCheckpointer(made)))
+    grant(made.server.machine, backups=LiveBackups(ManualCheckpointer(made)))
     made.run(script)
     made.flush()
     yield made
@@ -106,7 +106,7 @@ async def test_a_client_takes_a_backup_piece_by_piece(replica):
 async def test_it_holds_all_that_was_applied_when_it_was_asked_for(replica, autojump_clock):
     replica.run("create /c x")
     for is_scrubbing in (True, True, False):  # a large tree takes its time after a start
-        replica.server.machine._view.backups._checkpointer.is_scrubbing = is_scrubbing
+        replica.server.machine._view.access.backups._checkpointer.is_scrubbing = is_scrubbing
         assert ask(replica, 0) is None
         await trio.sleep(FLUSHED_WITHIN_S - 1)
     with pytest.raises(OperationTimeout):  # the disk hangs
@@ -125,7 +125,7 @@ async def test_the_next_client_has_its_turn_when_one_is_done_or_does_not_go_on(
     replica.flush()
     assert ask(replica, 0, client=2) is None
     taken(replica) if goes_on else await trio.sleep(IDLE_S + 2)
-    replica.server.machine._view.backups.look()
+    replica.server.machine._view.access.backups.look()
     assert taken(replica, client=2)
     with pytest.raises(BadArguments):
         ask(replica, 1, client=1)
@@ -198,7 +198,7 @@ async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(gu
     guarded.run("auth digest super:test")
     guarded.flush()
     checkpointer = Checkpointer(guarded.storage, flusher=None)
-    guarded.server.machine.offer_backups(LiveBackups(checkpointer))
+    grant(guarded.server.machine, backups=LiveBackups(checkpointer))
     begun, written = checkpointer.applied_index, 2 * LOG_KEPT_ENTRIES
 
     def write():
@@ -378,7 +378,7 @@ async def test_writes_that_the_ensemble_lacks_too_are_named_and_their_log_is_kep
 
 
 async def test_a_follower_tells_its_replica_of_the_last_rehearsal(mending):
-    backups = mending.replica.server.machine._view.backups
+    backups = mending.replica.server.machine._view.access.backups
     async with mending.following():
         for time_s in (1_700_000_000, 1_700_086_400):
             note_rehearsal(mending.folder, time_s)
