@@ -53,9 +53,10 @@ class WindowKeeper:
         """Whether a window is open or still closing."""
         return self._opened is not None
 
-    def want_log(self) -> None:
-        """Close the window at the next flush, because the leader needs to append."""
-        self._is_log_wanted = True
+    def release_log(self) -> bool:
+        """Close an open window at the next flush; tell whether the leader may append now."""
+        self._is_log_wanted |= self.is_open
+        return not self.is_open
 
     def delays_barrier(self, token: int) -> bool:
         """Keep a read waiting until all that was decided without the leader is committed (W5)."""

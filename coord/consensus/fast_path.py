@@ -56,10 +56,7 @@ class FastPath:
 
     def release_log(self) -> bool:
         """Begin to close the window, if one is open; tell whether the leader may propose now."""
-        if self._keeper is None or not self._keeper.is_open:
-            return True
-        self._keeper.want_log()
-        return False
+        return self._keeper is None or self._keeper.release_log()
 
     def delays_barrier(self, token: int) -> bool:
         """Tell whether a read must wait for the end of a window; if so, keep it until then."""

@@ -51,54 +51,6 @@ from coord.consensus.replication import Progress, Replication
 from coord.consensus.role import Change, Flow, Lead, NodeState, PeerStatus, Role, RoleName, Stand
 from coord.consensus.settings import IDLE_HEARTBEATS
 
-
-class ReadIndex:
-    """The read barriers that wait for proof that the leader still leads (L6).
-
-    A barrier is the driver's token for a read, and the commit index when the read arrived. Answers
-    to a later heartbeat prove that no newer leader existed then, so that index covers every earlier
-    write. One heartbeat serves all barriers that wait when it is sent. A round is its number.
-    """
-
-    def __init__(self) -> None:
-        self._waiting: list[tuple[int, int]] = []
-        self._asked: deque[tuple[int, int, int]] = deque()
-
-    def add(self, token: int, commit_index: int) -> None:
-        """Add a barrier, which the next heartbeat will serve."""
-        self._waiting.append((token, commit_index))
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether any barrier is unconfirmed."""
-        return bool(self._asked or self._waiting)
-
-    @property
-    def needs_round(self) -> bool:
-        """Whether to send a heartbeat at once: barriers wait, and none is in flight for others."""
-        return bool(self._waiting) and not self._asked
-
-    def ask(self, current_round: int) -> None:
-        """Note that the heartbeat with this number goes out now, for all barriers that wait."""
-        self._asked.extend((current_round, token, index) for token, index in self._waiting)
-        self._waiting.clear()
-
-    def confirm(self, reached_round: int) -> list[tuple[int, int]]:
-        """Remove and return (token, index) of the barriers that an answered heartbeat confirms."""
-        served: list[tuple[int, int]] = []
-        while self._asked and self._asked[0][0] <= reached_round:
-            _, token, index = self._asked.popleft()
-            served.append((token, index))
-        return served
-
-    def fail(self) -> list[int]:
-        """Remove all barriers and return their tokens."""
-        tokens = [token for _, token, _ in self._asked] + [token for token, _ in self._waiting]
-        self._asked.clear()
-        self._waiting.clear()
-        return tokens
-
-
 ENSEMBLE_MAX: Final = (1 << 62) - 1
 """If the settings name no ensemble number, the founder draws one up to this."""
 BEHIND_MAX: Final = 1000
@@ -132,10 +84,11 @@ class LeaderRole(Role):
         self._is_founding = self._journal.commit_index == 0
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
-        self._round = 0
+        self._round = 0  # the number of the last heartbeat
         # When the last periodic heartbeat left; until when answers may be late as it was idle.
         self._beat_ms = self._idle_ms = node.now_ms
-        self._barriers = ReadIndex()
+        self._barriers: deque[tuple[int, int, int]] = deque()
+        """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
         self._announced = 0
         """The highest index that the leader has announced as stored on its own disk (L6)."""
         self._announced_until = 0
@@ -276,9 +229,14 @@ class LeaderRole(Role):
         return entry.index
 
     def barrier(self, token: int) -> None:
-        """Confirm a read (L6)."""
+        """Confirm a read by the next heartbeat (L6).
+
+        Its answers prove that no newer leader existed when the read arrived. So the index noted
+        here covers every write that was acknowledged before the read.
+        """
         require(self.is_established, "L2: no read is confirmed before the leader is established")
-        self._barriers.add(token, max(self._journal.commit_index, self._announced))
+        index = max(self._journal.commit_index, self._announced)
+        self._barriers.append((self._round + 1, token, index))
 
     def resign(self, heir: int = 0) -> None:
         """Stop proposing, and ask `heir` or else the most caught-up voter to take over.
@@ -478,7 +436,11 @@ class LeaderRole(Role):
 
     def leave(self) -> None:
         """Fail the reads that wait."""
-        self._node.effects.failed.extend(self._barriers.fail())
+        self._fail_barriers()
+
+    def _fail_barriers(self) -> None:
+        self._node.effects.failed.extend([token for _, token, _ in self._barriers])
+        self._barriers.clear()
 
     def _judge_contact(self) -> None:
         node = self._node
@@ -486,7 +448,7 @@ class LeaderRole(Role):
         in_contact = {node.disk, *self._in_contact()}
         self._is_quorate = has_grace or checks.keeps_leading(node.membership, in_contact)
         if not self._is_quorate:
-            node.effects.failed.extend(self._barriers.fail())
+            self._fail_barriers()
 
     def _in_contact(self) -> set[Disk]:
         """Return the other disks that have answered within the election timeout."""
@@ -520,7 +482,6 @@ class LeaderRole(Role):
 
     def _heartbeat(self) -> None:
         self._round += 1
-        self._barriers.ask(self._round)
         message = self._heartbeat_message()
         for progress in self.progress.values():
             progress.mark(self._round)
@@ -544,12 +505,14 @@ class LeaderRole(Role):
     def flush(self) -> None:
         """Send new entries and commits, confirm reads, and go on with a hand-over."""
         self._replication.follow_members()
-        if self._barriers.needs_round:
-            self._heartbeat()
-        if self._barriers.is_waiting:
+        if barriers := self._barriers:
+            if barriers[0][0] > self._round:  # else a heartbeat for reads is in flight
+                self._heartbeat()
             answered = {**self._answered, self._node.disk: self._round}
             reached = checks.read_confirmation_reaches(self._node.membership, answered)
-            self._node.effects.confirmed.extend(self._barriers.confirm(reached))
+            while barriers and barriers[0][0] <= reached:
+                _, token, index = barriers.popleft()
+                self._node.effects.confirmed.append((token, index))
         self._replication.send()
         if self.is_resigning and self._node.now_ms >= self._resign_ms:
             self._hand_over()

@@ -76,10 +76,9 @@ class Membership:
             and (listed is None or listed.disk_id in (0, settings.disk_id))
         )
         """Whether this disk is a voter of a configuration known to be committed. A voter that an
-        unfinished change removes may stand too: it may be alone in knowing how far the change is. A
-        disk that only an uncommitted configuration names may not, because its id may have used
-        epochs that it has forgotten. Nor may a disk that was replaced: both would use the same
-        epochs."""
+        unfinished change removes may stand too: it may be alone in knowing how far the change is.
+        A disk that only an uncommitted configuration names may not, because its id may have used
+        epochs that it has forgotten. Nor may a replaced disk: both would use the same epochs."""
 
     def counts(self, replica: int, disk_id: int) -> bool:
         """Tell whether a replica with this disk votes."""

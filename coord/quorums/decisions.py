@@ -108,7 +108,7 @@ def client_table(
     for number, registers in enumerate(states):
         for server, content in registers.items():
             if content == NIL:
-                _rule_out(table[number], server)
+                table[number].update({each: NO for each in table[number] if each >> server & 1})
             elif content not in BLANKS:
                 everywhere = number in owned
                 _restrict(table[number], content, None if everywhere else server)
@@ -161,12 +161,6 @@ def _decision(registers: Registers, quorum: int) -> Decision:
         return ANY
     is_whole = UNWRITTEN not in contents and UNKNOWN not in contents
     return Decision(Outcome.YES if is_whole else Outcome.MAYBE, values.pop())
-
-
-def _rule_out(row: dict[int, Decision], server: int) -> None:
-    for quorum in row:
-        if quorum >> server & 1:
-            row[quorum] = NO
 
 
 def _restrict(row: dict[int, Decision], value: str, server: int | None) -> None:

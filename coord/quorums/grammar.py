@@ -31,25 +31,21 @@ class Tokens:
     def __init__(self, text: str) -> None:
         if len(text) > TEXT_MAX:
             raise QuorumError(f"the text has {len(text)} characters; the limit is {TEXT_MAX}")
-        self._tokens: list[str] = []
+        self.all: list[str] = []
+        """Every token, consumed or not."""
         self._place = 0
         end, text = 0, text.rstrip()
         while end < len(text):
             match = _TOKEN.match(text, end)
             if match is None:
                 raise QuorumError(f"{excerpt(text[end:].lstrip())} is not understood")
-            self._tokens.append(match[1])
+            self.all.append(match[1])
             end = match.end()
-
-    @property
-    def all(self) -> tuple[str, ...]:
-        """Every token, consumed or not."""
-        return tuple(self._tokens)
 
     @property
     def next(self) -> str:
         """The next token; "" at the end."""
-        return self._tokens[self._place] if self._place < len(self._tokens) else ""
+        return self.all[self._place] if self._place < len(self.all) else ""
 
     def take(self) -> str:
         """Consume and return the next token."""
@@ -82,20 +78,6 @@ class Tokens:
     def found(self) -> str:
         """Describe the next token for an error message."""
         return excerpt(self.next) if self.next else "the end"
-
-    def sizes(self, kind: str, names: str) -> dict[str, int]:
-        """Consume the rest as sizes such as `L=4 R=2`, each name at most once."""
-        sizes: dict[str, int] = {}
-        listed = " and ".join(f"{name}=" for name in names)
-        while self.next:
-            name = self.take()
-            if name not in names or name in sizes:
-                raise QuorumError(
-                    f"{kind} takes {listed} with a number each, once, not {excerpt(name)}"
-                )
-            self.expect("=")
-            sizes[name] = self.number(f"a number for {name}")
-        return sizes
 
 
 def greatest_id(text: str) -> int:
@@ -160,8 +142,6 @@ def _read_choice(tokens: Tokens, depth: int) -> Expression:
     total = sum(weights)
     if not 1 <= need <= total or 0 in weights:
         raise QuorumError(f"choose({need}, ...) must choose 1 to {total}, with weights above 0")
-    return (
-        choose(need, parts)
-        if total == len(parts)
-        else Threshold(need, tuple(parts), tuple(weights))
-    )
+    if total == len(parts):
+        return choose(need, parts)
+    return Threshold(need, tuple(parts), tuple(weights))

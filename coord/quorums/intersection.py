@@ -38,7 +38,7 @@ def minimal_quorums(expression: Expression) -> Iterator[int]:
         if steps < 0:
             raise TooManyQuorumsError
         if expression.holds(chosen):
-            if _is_minimal(expression, chosen):
+            if not any(expression.holds(chosen & ~(1 << each)) for each in replicas_of(chosen)):
                 yield chosen
         elif expression.holds(chosen | left_over[place]):
             branches.append((chosen, place + 1))
@@ -52,10 +52,6 @@ def smallest_within(expression: Expression, mask: int) -> int:
         if expression.holds(smaller):
             mask = smaller
     return mask
-
-
-def _is_minimal(expression: Expression, mask: int) -> bool:
-    return not any(expression.holds(mask & ~(1 << replica)) for replica in replicas_of(mask))
 
 
 FAST_QUORUMS_MAX = 1000

@@ -24,17 +24,6 @@ class QuorumError(ValueError):
 class QuorumSystem:
     """The election quorums and the replication quorums over a set of voters."""
 
-    text: str
-    """The form in which this system is configured and stored; `parse` reads it back."""
-
-    members: tuple[int, ...]
-    """The voters, ascending."""
-
-    elects: Expression
-    replicates: Expression
-    replicates_fast: Expression | None
-    """None without the fast path."""
-
     def __init__(
         self,
         text: str,
@@ -51,10 +40,13 @@ class QuorumSystem:
         quorum, the second the error about fast quorums.
         """
         self.text = text
+        """The form in which this system is configured and stored; `parse` reads it back."""
         self.members = tuple(sorted(set(members)))
+        """The voters, ascending."""
         self.elects = elects
         self.replicates = replicates
         self.replicates_fast = fast
+        """None without the fast path."""
         self.meets_elections = elects.dual()
         """Holds for the sets that meet every election quorum."""
         self.meets_replications = replicates.dual()

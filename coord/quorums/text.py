@@ -82,7 +82,14 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
 
     An omitted L or R becomes the smallest size that is safe with the other.
     """
-    sizes = tokens.sizes(kind, "LRF")
+    sizes: dict[str, int] = {}
+    while name := tokens.take():
+        if name not in "LRF" or name in sizes:
+            raise QuorumError(
+                f"{kind} takes L= and R= and F= with a number each, once, not {excerpt(name)}"
+            )
+        tokens.expect("=")
+        sizes[name] = tokens.number(f"a number for {name}")
     if "L" not in sizes and "R" not in sizes:
         raise QuorumError(f"{kind} needs L= or R=")
     sizes.setdefault("L", whole + 1 - sizes.get("R", 0))
@@ -190,8 +197,7 @@ def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]
 def _read_wanted(tokens: Tokens) -> dict[str, int]:
     """Read the optional `groups=` and `members=`."""
     wanted: dict[str, int] = {}
-    while tokens.next:
-        name = tokens.take()
+    while name := tokens.take():
         if name not in ("groups", "members") or name in wanted:
             raise QuorumError("hierarchical takes groups= and members= after the groups, once")
         tokens.expect("=")
@@ -263,8 +269,7 @@ def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     names stores every entry, but no quorum waits for it.
     """
     sides: dict[str, Expression] = {}
-    while tokens.next:
-        name = tokens.take()
+    while name := tokens.take():
         if name not in SIDES or name in sides:
             raise QuorumError(
                 f"replication=, election= and fast= may each appear once, not {excerpt(name)}"

@@ -25,14 +25,7 @@ import attrs
 
 from coord import jute, unix
 from coord.consensus.configuration import shown_number
-from coord.consensus.log import (
-    ORIGIN,
-    EntryKind,
-    LogEntry,
-    LogPosition,
-    follows,
-    position_after,
-)
+from coord.consensus.log import ORIGIN, EntryKind, LogEntry, LogPosition, follows, position_after
 from coord.operations.batch import time_of
 from coord.storage.archive_files import (
     MAGIC,

@@ -7,13 +7,7 @@ from typing import Final
 
 import attrs
 
-from coord.storage.archive_files import (
-    MISSING,
-    ArchiveFiles,
-    Damage,
-    no_whole_backup,
-    unreadable,
-)
+from coord.storage.archive_files import MISSING, ArchiveFiles, Damage, no_whole_backup, unreadable
 from coord.storage.backups import BackupError, read
 from coord.storage.device import drop_cached
 

@@ -80,12 +80,9 @@ class Replay:
             for number, damage in files.unusable.items():
                 if number < first:
                     raise LossError(damage)
-            lack = (
-                "has no state that is so old: see `coord backup check`"
-                if backups
-                else "holds no backup"
-            )
-            raise ArchiveError(f"{folder} {lack}")
+            if not backups:
+                raise ArchiveError(f"{folder} holds no backup")
+            raise ArchiveError(f"{folder} has no state that is so old: see `coord backup check`")
         self._backup = self._first_of(older)
         self.path = files.path(self._backup.number, "backup")
         """The chosen backup's file."""

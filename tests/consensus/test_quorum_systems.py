@@ -53,7 +53,7 @@ def reads(ensemble):
     node = ensemble.node(ensemble.leader)
     node.barrier(ensemble.leader)
     barriers = node._role._barriers
-    return ensemble.run(PATIENCE_MS, lambda: node.established and not barriers.is_waiting)
+    return ensemble.run(PATIENCE_MS, lambda: node.established and not barriers)
 
 
 def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():

@@ -23,7 +23,7 @@ from coord.consensus.fast_votes import VoteLog
 from coord.consensus.follower import FollowerRole
 from coord.consensus.history import PartialHistory
 from coord.consensus.journal import Journal
-from coord.consensus.leader import LeaderRole, ReadIndex
+from coord.consensus.leader import LeaderRole
 from coord.consensus.log import HardState, LogEntry, LogPosition, VoteState
 from coord.consensus.membership import Membership
 from coord.consensus.messages import MESSAGES, LogPrefix
@@ -75,7 +75,7 @@ _HUBS = (Node, NodeState, Journal, EntryLog, Effects, SimulatedDisk, Replication
 """What a replica has one of, and many refer to; a Replication holds nothing but its Leader's."""
 _PARTS = (
     FollowerRole, CandidateRole, LeaderRole,
-    Progress, ReadIndex, PartialHistory, ConfigurationLog, FastPath, VoteLog, Voting, WindowKeeper,
+    Progress, PartialHistory, ConfigurationLog, FastPath, VoteLog, Voting, WindowKeeper,
 )  # fmt: skip
 """What a replica's role is made of."""
 

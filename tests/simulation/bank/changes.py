@@ -3,8 +3,6 @@
 import pytest
 
 from coord.consensus import checks, configuration_log
-from coord.consensus.candidate import CandidateRole
-from coord.consensus.configuration import Configuration
 from coord.consensus.configuration_log import ConfigurationLog
 from coord.consensus.membership import Electorate, Membership
 
@@ -29,11 +27,7 @@ def reads_confirmed_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
 
 def a_candidate_judges_by_its_own_log(patch: pytest.MonkeyPatch) -> None:
     """Not by the best history, which may name others."""
-
-    def in_force(candidate: CandidateRole, _committed: int) -> tuple[Configuration, ...]:
-        return candidate._node.journal.configurations.in_force
-
-    patch.setattr(CandidateRole, "_in_force", in_force)
+    patch.setattr(ConfigurationLog, "in_force_after", lambda known, *_: known.in_force)
 
 
 def a_new_disk_counts_as_the_old_one(patch: pytest.MonkeyPatch) -> None:

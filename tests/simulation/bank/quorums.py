@@ -7,7 +7,7 @@ import pytest
 from coord.consensus import checks
 from coord.consensus import node as node_module
 from coord.consensus.follower import FollowerRole
-from coord.consensus.leader import LeaderRole, ReadIndex
+from coord.consensus.leader import LeaderRole
 from coord.consensus.membership import Disk, Electorate, Membership
 from coord.consensus.messages import Promise
 from coord.consensus.replication import Progress
@@ -96,8 +96,14 @@ def a_follower_counts_what_it_has_not_stored(patch: pytest.MonkeyPatch) -> None:
 
 def reads_confirmed_without_asking_anybody(patch: pytest.MonkeyPatch) -> None:
     """A leader trusts that nobody took over since the last heartbeat."""
-    kept = ReadIndex.ask
-    patch.setattr(ReadIndex, "ask", lambda reads, _round: kept(reads, 0))
+    kept = LeaderRole._heartbeat
+
+    def heartbeat(leader: LeaderRole) -> None:
+        kept(leader)
+        for place, (_round, token, index) in enumerate([*leader._barriers]):
+            leader._barriers[place] = 0, token, index
+
+    patch.setattr(LeaderRole, "_heartbeat", heartbeat)
 
 
 def reads_confirmed_by_a_majority(patch: pytest.MonkeyPatch) -> None:
