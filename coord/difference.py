@@ -7,6 +7,7 @@ escaping.
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator
 from difflib import SequenceMatcher
 from hashlib import sha256
@@ -16,9 +17,13 @@ from typing import Any, Final
 
 CONTEXT_LINES: Final = 2
 MATCHED_LINES_MAX: Final = 2000
-"""Matching lines takes quadratic time. A longer stretch is shown as removed and added whole."""
+"""Matching takes quadratic time. A longer stretch that cannot be split is shown as replaced."""
+SPLITS_MAX: Final = 12
+"""How often a long stretch is halved before its parts are matched."""
 _ABSENT: Final = object()
-_is_binary: Final = re.compile("[\0\udc80-\udcff]").search
+_BOM: Final = "\ufeff"
+_undecoded: Final = re.compile("[\udc80-\udcff]").findall
+_has_controls: Final = re.compile("[\1-\b\x0e-\x1f]").search
 
 
 class JsonNumber(str):
@@ -38,8 +43,9 @@ def difference(before: bytes | None, after: bytes | None) -> list[str]:
     if _is_binary(old) or _is_binary(new):
         sides = (("-", before), ("+", after))
         return [f"{sign} {_summary(data)}" for sign, data in sides if data is not None]
+    start = old.startswith(_BOM) and new.startswith(_BOM)
     try:
-        lines = list(_json_difference("", _document(old), _document(new)))
+        lines = list(_json_difference("", _document(old[start:]), _document(new[start:])))
     except (ValueError, RecursionError):
         lines = []
     return [visible(line) for line in lines or _text_difference(old, new)]
@@ -49,7 +55,17 @@ def visible(text: str) -> str:
     r"""Return text with what a terminal would obey or hide written out, as `\x1b`; tabs stay."""
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() or c == "\t" else ascii(c)[1:-1] for c in text)
+    return "".join(c if c.isprintable() or c == "\t" else _escaped(c) for c in text)
+
+
+def _escaped(char: str) -> str:
+    return f"\\x{ord(char) & 0xFF:02x}" if _undecoded(char) else ascii(char)[1:-1]
+
+
+def _is_binary(text: str) -> bool:
+    """Text with some bytes that are no UTF-8 is still text, as Java's properties in Latin-1."""
+    odd = len(_undecoded(text))
+    return "\0" in text or odd > len(text) / 4 or bool(odd and _has_controls(text))
 
 
 def _summary(data: bytes) -> str:
@@ -66,7 +82,8 @@ def _document(text: str) -> Any:
 
     if not text.lstrip().startswith(("{", "[")):
         raise ValueError("no object or list")
-    return json.loads(text, object_pairs_hook=unique, parse_int=JsonNumber, parse_float=JsonNumber)
+    numbers: Any = dict.fromkeys(("parse_int", "parse_float", "parse_constant"), JsonNumber)
+    return json.loads(text, object_pairs_hook=unique, **numbers)
 
 
 def _json_difference(place: str, old: Any, new: Any) -> Iterator[str]:
@@ -127,14 +144,31 @@ def _text_difference(old_text: str, new_text: str) -> Iterator[str]:
 
 def _edits(old: list[str], new: list[str]) -> list[tuple[range, range]]:
     """Return which items of `old` were replaced by which items of `new`."""
+    splits = SPLITS_MAX if max(len(old), len(new)) > MATCHED_LINES_MAX else 0
+    return [*_edits_from(old, new, 0, 0, splits)]
+
+
+def _edits_from(
+    old: list[str], new: list[str], i: int, j: int, splits: int
+) -> Iterator[tuple[range, range]]:
+    """Yield the edits between two stretches, which begin at the positions `i` and `j`."""
     head = sum(takewhile(bool, map(eq, old, new)))
     tail = sum(takewhile(bool, map(eq, reversed(old[head:]), reversed(new[head:]))))
-    gone, come = range(head, len(old) - tail), range(head, len(new) - tail)
-    if max(len(gone), len(come)) > MATCHED_LINES_MAX:
-        return [(gone, come)]
-    matcher = SequenceMatcher(None, old[head : gone.stop], new[head : come.stop])
-    return [
-        (range(head + i, head + i_end), range(head + j, head + j_end))
-        for tag, i, i_end, j, j_end in matcher.get_opcodes()
-        if tag != "equal"
-    ]
+    old, new, i, j = old[head : len(old) - tail], new[head : len(new) - tail], i + head, j + head
+    if splits and (anchor := _anchor(old, new)) is not None:
+        a, b = old.index(anchor), new.index(anchor)
+        yield from _edits_from(old[:a], new[:b], i, j, splits - 1)
+        yield from _edits_from(old[a:], new[b:], i + a, j + b, splits - 1)
+    elif max(len(old), len(new)) > MATCHED_LINES_MAX:
+        yield range(i, i + len(old)), range(j, j + len(new))
+    else:
+        for tag, a, a_end, b, b_end in SequenceMatcher(None, old, new).get_opcodes():
+            if tag != "equal":
+                yield range(i + a, i + a_end), range(j + b, j + b_end)
+
+
+def _anchor(old: list[str], new: list[str]) -> str | None:
+    """Return the middle one of the items that occur exactly once on each side."""
+    in_new = Counter(new)
+    unique = [item for item, count in Counter(old).items() if count == in_new[item] == 1]
+    return unique[len(unique) // 2] if unique else None

@@ -7,6 +7,7 @@ import pytest
 from coord.difference import difference
 
 TEN = b"".join(b"%d\n" % number for number in range(1, 11))
+BOM = b"\xef\xbb\xbf"
 CASES = {
     "nothing": (b"a", b"a", []),
     "JSON by key": (
@@ -33,6 +34,11 @@ CASES = {
     "a byte order mark": (b"{}", b"\xef\xbb\xbf{}", ["- {}", r"+ \ufeff{}"]),
     "escape codes": (None, "\x1b[2J\x9b\u202e=1+1<b>".encode(), [r"+ \x1b[2J\x9b\u202e=1+1<b>"]),
     "escape codes in JSON": (b"{}", rb'{"\u009b": "\ud800"}', [r'+ "\x9b": "\ud800"']),
+    "JSON behind a byte order mark": (BOM + b'{"a": 1}', BOM + b'{"a": 2}', ["- a: 1", "+ a: 2"]),
+    "a byte order mark beside a change": (b"[1]", BOM + b"[2]", ["- [1]", r"+ \ufeff[2]"]),
+    "NaN is itself": (b'{"a": NaN}', b'{"a": NaN, "b": -Infinity}', ["+ b: -Infinity"]),
+    "Latin-1": (b"M\xfcller\n1", b"M\xfcller\n2", [r"  M\xfcller", "- 1", "+ 2"]),
+    "binary data with letters": (None, b"\x08\x96name", ["+ (6 bytes, SHA-256 96923b3f8e40)"]),
     "binary data": (b"\xff", None, ["- (1 bytes, SHA-256 a8100ae6aa19)"]),
 }
 
@@ -47,3 +53,10 @@ def test_large_and_deep_data_get_an_answer():
     edited = [9, *many[1:-1], 9]
     assert len(difference(json.dumps(many).encode(), json.dumps(edited).encode())) == 4
     assert len(difference(b"[" * 100_000, b"[" * 100_001)) == 2
+
+
+def test_changes_far_apart_in_a_long_text_are_shown_alone():
+    old = [b"line %d\n" % number for number in range(20_000)]
+    new = [b"first\n", *old[:9000], b"middle\n", *old[9001:-1]]
+    changed = [each for each in difference(b"".join(old), b"".join(new)) if each[0] in "+-"]
+    assert changed == ["+ first", "- line 9000", "+ middle", "- line 19999"]
