@@ -154,6 +154,28 @@ class Calls:
         znode: Znode = await self.read(OpCode.GET_DATA, request, session, Znode.read)
         return znode
 
+    async def find(
+        self, path: str, *, watch: bool = False, session: Session | None = None
+    ) -> Znode | None:
+        """Return a znode as `get` does; None if it is missing."""
+        with suppress(NoNode):
+            return await self.get(path, watch=watch, session=session)
+        return None
+
+    async def get_or_create(
+        self, path: str, *, watch: bool = False, session: Session | None = None
+    ) -> Znode:
+        """Return a znode as `get` does; create it without data if it is missing."""
+        while (znode := await self.find(path, watch=watch, session=session)) is None:
+            await self.ensure(path)
+        return znode
+
+    async def names(self, path: str, session: Session | None = None) -> list[str]:
+        """Return the names of a znode's children, sorted; [] if the znode is missing."""
+        with suppress(NoNode):
+            return sorted((await self.children(path, session=session))[0])
+        return []
+
     async def children(
         self, path: str, *, watch: bool = False, session: Session | None = None
     ) -> tuple[list[str], Stat]:
@@ -240,6 +262,13 @@ async def once_permitted(work: Callable[[], Awaitable[Result]]) -> Result:
             return await work()
         except (ThrottledOp, NotReadOnly):
             await trio.sleep(PAUSE_SECONDS)
+
+
+async def until_answered(write: Callable[[], Awaitable[Result]]) -> Result:
+    """Repeat a write after each lost reply. Applying it twice must do no harm."""
+    while True:
+        with suppress(ReplyLost):
+            return await write()
 
 
 def ms_of_ttl(ttl: float) -> int:

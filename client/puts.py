@@ -10,7 +10,7 @@ from coord.client.calls import Calls, create_flag
 from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
 from coord.client.parallel import for_each
-from coord.client.znodes import Stat
+from coord.client.znodes import Stat, parent_of
 from coord.frozen import define
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode
@@ -49,7 +49,7 @@ async def put(  # noqa: PLR0913
         except NodeExists:
             continue
         except NoNode:
-            await calls.ensure(_parent(path), acls)
+            await calls.ensure(parent_of(path), acls)
         except ReplyLost as error:
             lost = error
 
@@ -85,9 +85,9 @@ class Puts:
 
         The first batch guesses whether to create or to set. The second corrects wrong guesses.
         """
-        await self._look_at({_parent(path) for path in znodes} - self._is_new.keys())
+        await self._look_at({parent_of(path) for path in znodes} - self._is_new.keys())
         writes = {
-            path: self._write(path, data, is_new=self._is_new[_parent(path)])
+            path: self._write(path, data, is_new=self._is_new[parent_of(path)])
             for path, data in znodes.items()
         }
         await self._calls.exchange_all([*writes.values()])
@@ -129,7 +129,3 @@ def _loss(request: Pending) -> ReplyLost | None:
     except Exception:  # noqa: BLE001  (it was not sent)
         return None
     return None
-
-
-def _parent(path: str) -> str:
-    return path.rpartition("/")[0] or "/"

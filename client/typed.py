@@ -506,7 +506,8 @@ class Typed(Generic[T]):
         Also raises NoNode for a missing znode, BadData, and OutcomeUnknown when the outcome cannot
         be found out.
         """
-        attempts = Attempts[T](self._calls, self._full, guard)
+        guards = demanded(guard, self._calls)
+        operation = once.Operation(self._calls, self._full, "update")
         turn = await self._lines.take(f"{self._full} for a change", alone=True, wait=True)
         try:
             while True:
@@ -515,8 +516,7 @@ class Typed(Generic[T]):
                 if isawaitable(value):  # it runs in another thread, or another loop
                     value = await value
                 try:
-                    data = self._codec.encode(value, self._cls)
-                    return await attempts.replace(found.stat, value, data)
+                    return await self._replace(operation, found.stat, value, *guards)
                 except once.NotDone:
                     continue
                 except BadVersion:
@@ -535,42 +535,22 @@ class Typed(Generic[T]):
         """
         return ConfigWatch(self._calls, self._full, self._path, self._cls, self._codec)
 
-
-class Attempts(Generic[T]):
-    """One change, in as many attempts as it takes."""
-
-    def __init__(self, calls: Calls, full: str, guard: Guard | None) -> None:
-        self._calls = calls
-        self._full = full
-        self._guards = demanded(guard, calls)
-        self._operation = once.Operation(calls, full, "update")
-        self._values: list[T] = []  # the value of each attempt that may have been applied
-
-    async def replace(self, stat: Stat, value: T, data: bytes) -> T:
-        """Write the data, conditional on the Stat's version; return the value that was written.
-
-        Raise BadVersion after a conflict, and NotDone when the attempt was certainly lost.
-        """
-        write = multi.set_data(self._full, data, stat.version)
-        self._values.append(value)
+    async def _replace(
+        self, operation: once.Operation, stat: Stat, value: T, *guards: MultiOperation
+    ) -> T:
+        """Make one attempt; raise BadVersion after a conflict, NotDone if the attempt was lost."""
+        calls, data = self._calls, self._codec.encode(value, self._cls)
+        if not stat.ephemeral_owner:
+            try:
+                return await operation.replace(stat, value, data, *guards)
+            except MultiFailed as failed:
+                raise failed.error from None
         try:
-            if stat.ephemeral_owner:
-                await self._replace_unmarked(write, stat.version, data)
-                return value
-            note = b"%d" % len(self._values)
-            done = await self._operation.attempt(*self._guards, write, note=note)
-        except MultiFailed as failed:
-            self._values.pop()
-            raise failed.error from None
-        await once.sweep(self._calls, stat, self._full, done.time_ms)
-        return self._values[int(done.note) - 1]
-
-    async def _replace_unmarked(self, write: MultiOperation, version: int, data: bytes) -> None:
-        try:
-            await multi.commit(self._calls, *self._guards, write)
+            await multi.apply(calls, *guards, multi.set_data(self._full, data, stat.version))
         except ReplyLost as lost:
             done = await lost_replies.replaced(
-                self._calls, self._full, data, version, lost, idempotent=False
+                calls, self._full, data, stat.version, lost, idempotent=False
             )
             if done is None:
                 raise once.NotDone from lost
+        return value

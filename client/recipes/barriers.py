@@ -39,14 +39,13 @@ from functools import partial
 
 import attrs
 
-from coord.client.calls import Calls, once_permitted
+from coord.client.calls import Calls, once_permitted, until_answered
 from coord.client.errors import ReplyLost
 from coord.client.recipes import multi
 from coord.client.recipes.holding import Acquirer, Place
 from coord.client.recipes.layouts import BARE_KAZOO
-from coord.client.recipes.leftovers import Janitor, Leftover
+from coord.client.recipes.leftovers import Janitor, Leftover, SharedName
 from coord.client.recipes.locks import Held
-from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.queue import Displaced, join, wait_until_gone
 from coord.client.scopes import scope
 from coord.client.session import Session
@@ -55,24 +54,14 @@ from coord.client.watch_registry import WatchSet
 from coord.client.znodes import new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import SetDataRequest
+from coord.wire.numbers import CreateFlag, WatcherType
 
 
 @define(eq=False)
-class BarrierZnode(Leftover):
+class BarrierZnode(SharedName):
     """The persistent znode of a closed barrier. Its data is the marker of the client's block."""
 
     is_owned = False
-
-    async def take_away(self, calls: Calls) -> None:
-        """Delete it; NoNode when it is not there."""
-        assert self.path is not None
-        await calls.sync()
-        znode = await calls.get(self.path)
-        if znode.data != self.marker.encode():
-            raise NoNode(self.path)
-        await calls.delete(self.path, znode.stat.version)
 
 
 @frozen
@@ -175,10 +164,8 @@ class Barrier:
                 return False
             except ReplyLost:
                 await self._calls.sync()
-                try:
-                    return (await self._calls.get(self._full)).data == marker.encode()
-                except NoNode:
-                    continue
+                if znode := await self._calls.find(self._full):
+                    return znode.data == marker.encode()
             else:
                 return True
 
@@ -194,8 +181,6 @@ COUNT_MAX = 1000
 class Participant(Place):
     """A member's place at a double barrier."""
 
-    number: int = attrs.field(default=0, init=False)
-    """Its number in the round, from 0."""
     round: tuple[str, ...] = attrs.field(default=(), init=False)
     """The names of the members of the round."""
     version: int = attrs.field(default=0, init=False)
@@ -258,16 +243,18 @@ class DoubleBarrier(Acquirer):
 
     async def _refuse_kazoos(self) -> None:
         """Raise ValueError while somebody waits here with kazoo's DoubleBarrier."""
-        with suppress(NoNode):
-            names, _ = await self.calls.children(self.parent)
-            if any(map(BARE_KAZOO.fullmatch, names)):
-                path = self.calls.user_path(self.parent)
-                raise ValueError(f"kazoo has a double barrier at {path}: take another path")
+        if any(map(BARE_KAZOO.fullmatch, await self.calls.names(self.parent))):
+            path = self.calls.user_path(self.parent)
+            raise ValueError(f"kazoo has a double barrier at {path}: take another path")
 
-    async def leave(self, member: Participant) -> None:
-        """Wait until all members of the round have left; let the next one begin."""
-        await self._wait_until_gone(member.round)
-        await self._empty(member.version)
+    async def end_round(
+        self, names: Sequence[str], version: int, session: Session | None = None
+    ) -> None:
+        """Wait until the members of a round have left, and let the next one begin (rule 3)."""
+        for name in names:
+            await wait_until_gone(self.calls, f"{self.members}/{name}", session)
+        with suppress(BadVersion, NoNode):
+            await until_answered(partial(self.calls.set, self.round, b"", version))
 
     async def _wait_for_round(self, member: Participant) -> None:
         session = member.session
@@ -275,19 +262,14 @@ class DoubleBarrier(Acquirer):
             while True:
                 watched.begin()
                 watched.expect(self.round, WatcherType.DATA)
-                try:
-                    znode = await self.calls.get(self.round, watch=True, session=session)
-                except NoNode:
-                    await self.calls.ensure(self.round)
-                    continue
+                znode = await self.calls.get_or_create(self.round, watch=True, session=session)
                 inside = tuple(znode.data.decode().split())
                 if member.name in inside:
-                    member.number, member.round = inside.index(member.name), inside
+                    member.round = inside
                     member.version, member.token = znode.stat.version, znode.stat.mzxid
                     return
                 if inside:
-                    await self._wait_until_gone(inside, session)
-                    await self._empty(znode.stat.version)
+                    await self.end_round(inside, znode.stat.version, session)
                 elif not await self._begin(member, znode.stat.version, watched):
                     await watched.wait()
 
@@ -303,25 +285,10 @@ class DoubleBarrier(Acquirer):
         first = sorted(names, key=lambda name: int(name.rpartition("-")[2]))[: self.count]
         checks = [multi.check(f"{self.members}/{name}") for name in first]
         begin = multi.set_data(self.round, "\n".join(first).encode(), version)
-        try:
-            await multi.commit(self.calls, *checks, begin, session=session)
-        except ReplyLost:
-            return True  # the caller reads `round` again
-        except MultiFailed as failed:
-            failed.raise_unless(NoNode, BadVersion)  # a member has left, or another was faster
+        # If a member has left, or another was faster, the caller finds out by reading `round`.
+        with suppress(ReplyLost, NoNode, BadVersion):
+            await multi.apply(self.calls, *checks, begin, session=session)
         return True
-
-    async def _empty(self, version: int) -> None:
-        request = SetDataRequest(self.round, b"", version)
-        with suppress(BadVersion, NoNode):
-            while True:
-                with suppress(ReplyLost):
-                    await self.calls.write(OpCode.SET_DATA, request)
-                    return
-
-    async def _wait_until_gone(self, names: Sequence[str], session: Session | None = None) -> None:
-        for name in names:
-            await wait_until_gone(self.calls, f"{self.members}/{name}", session)
 
 
 @scope
@@ -330,8 +297,8 @@ async def entered(barrier: DoubleBarrier, path: str) -> AsyncIterator[Round]:
     with waiting_for(f"the others to enter the barrier {path}", barrier.calls.loop):
         member = await barrier.enter()
     held = Round(path, member.token, source=barrier, place=member,
-                 number=member.number, count=len(member.round))  # fmt: skip
+                 number=member.round.index(member.name), count=len(member.round))  # fmt: skip
     async with held.block():
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
-        await barrier.leave(member)
+        await barrier.end_round(member.round, member.version)

@@ -1,14 +1,12 @@
 """Lists the holders of a lock and the contenders that wait for it."""
 
 import datetime
-from contextlib import suppress
 
 from coord.client.errors import WouldDeadlock
 from coord.client.recipes.layouts import Contender, Kind
 from coord.client.recipes.queue import Queue, blocker
 from coord.clock import time_of_day
 from coord.frozen import frozen
-from coord.wire.errors import NoNode
 
 
 @frozen
@@ -65,8 +63,8 @@ async def describe(queue: Queue, path: str) -> LockDescription:
     holders: list[Contending] = []
     waiting: list[Contending] = []
     for each in contenders:
-        with suppress(NoNode):
-            data, stat = await queue.calls.get(f"{queue.parent}/{each.name}")
+        if znode := await queue.calls.find(f"{queue.parent}/{each.name}"):
+            data, stat = znode
             (holders if _holds(contenders, each) else waiting).append(
                 Contending(each.name, each.kind, data, stat.ephemeral_owner, stat.czxid, stat.ctime)
             )

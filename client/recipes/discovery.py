@@ -21,7 +21,7 @@ import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 import attrs
 import trio
@@ -47,7 +47,7 @@ Every strategy respects the weights.
         instance = web.pick(key="customer 7")
 """
 
-_KEYS = {"address", "weight", "draining", "labels"}
+_KEYS = ("address", "weight", "draining", "labels")
 
 
 @frozen
@@ -96,9 +96,7 @@ class Instance:
 
     def encode(self) -> bytes:
         """Return the data for its znode: a JSON object."""
-        raw: dict[str, Any] = {"address": self.address, "weight": self.weight}
-        raw |= {"draining": self.draining, "labels": dict(self.labels)}
-        return json.dumps(raw).encode()
+        return json.dumps({key: getattr(self, key) for key in _KEYS}).encode()
 
     @classmethod
     def decode(cls, name: str, data: bytes) -> "Instance":
@@ -113,7 +111,7 @@ class Instance:
         raw = json.loads(data)
         if not isinstance(raw, dict) or "address" not in raw:
             raise ValueError("an object with an address is needed")
-        if unknown := raw.keys() - _KEYS:
+        if unknown := raw.keys() - set(_KEYS):
             raise ValueError(f"unknown keys: {', '.join(sorted(unknown))}")
         try:
             return cls(**raw, name=name)
@@ -170,7 +168,6 @@ STRATEGIES: dict[StrategyName, Callable[[Sequence[Usage], str], Usage]] = {
     "sticky": _sticky,
 }
 """Each strategy picks from at least one instance."""
-
 
 EJECT_AFTER = 3
 """An instance is ejected after this many failures in a row."""
@@ -381,10 +378,7 @@ class Discovery:
 
 @scope
 async def discovery(
-    calls: Calls,
-    full: str,
-    nursery: trio.Nursery,
-    make: Callable[[Cache], Discovery],
+    calls: Calls, full: str, nursery: trio.Nursery, make: Callable[[Cache], Discovery]
 ) -> AsyncIterator[Discovery]:
     """Cache the instances while the body runs."""
     async with open_cache(calls, full, nursery) as cache:

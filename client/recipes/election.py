@@ -5,7 +5,8 @@ A term is a hold, like a lock: see `locks`.
 
 import random
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
+from functools import partial
 from inspect import isawaitable
 from typing import Any, TypeVar, cast
 
@@ -13,6 +14,7 @@ import attrs
 import trio
 from attrs.validators import ge, gt
 
+from coord.client.calls import until_answered
 from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
@@ -127,14 +129,11 @@ class Term(Held):
     async def _write(
         self, path: str, data: bytes, take: Callable[[Reply], None] | None = None
     ) -> None:
-        request = SetDataRequest(path, data, -1)
-        while True:
-            with suppress(ReplyLost):  # writing twice does no harm
-                try:
-                    await self._calls.loop.call(OpCode.SET_DATA, request, self.session, take)
-                except NoNode:
-                    raise self._error("its znode was deleted") from None
-                return
+        call, request = self._calls.loop.call, SetDataRequest(path, data, -1)
+        try:
+            await until_answered(partial(call, OpCode.SET_DATA, request, self.session, take))
+        except NoNode:
+            raise self._error("its znode was deleted") from None
 
     def resign(self) -> None:
         """Give up the leadership: the body is cancelled, and the block ends without an error.
@@ -184,11 +183,12 @@ class Term(Held):
         deletes: list[MultiOperation] = []
         for each in await self._source.contenders(self.session):
             path = f"{self._source.parent}/{each.name}"
-            if path != self._place.path:
-                with suppress(NoNode):
-                    if (await self._calls.get(path, session=self.session)).data == data:
-                        return deletes
-                    deletes.append(multi.delete(path))
+            if path != self._place.path and (
+                znode := await self._calls.find(path, session=self.session)
+            ):
+                if znode.data == data:
+                    return deletes
+                deletes.append(multi.delete(path))
         raise LookupError(f"nobody with the data {data!r} waits to lead {self.path}")
 
 
@@ -219,8 +219,7 @@ class Observation(Iteration[Leader | None]):
         self._watches = queue.calls.watches
         self._node: str | None = None
         self._waiter: Waiter = self._watches.wait_for(queue.parent, WatcherType.CHILDREN)
-        self._last: Leader | None = None
-        self._has_last = False
+        self._last: object = object()  # differs from every leader, and from None
         super().__init__(queue.calls, queue.parent)
 
     async def _next(self) -> Leader | None:
@@ -232,26 +231,27 @@ class Observation(Iteration[Leader | None]):
             except BaseException:
                 self._waiter.raise_flag()  # the next call must still see the change
                 raise
-            if not self._has_last or leader != self._last:
-                self._has_last, self._last = True, leader
+            if leader != self._last:
+                self._last = leader
                 return leader
 
     async def _look(self) -> Leader | None:
         calls, parent = self._queue.calls, self._queue.parent
         while True:
-            if self._node is not None:
-                try:
-                    znode = await calls.get(self._node, watch=True)
-                    return Leader(znode.data, znode.stat.czxid)
-                except NoNode:
-                    self._node = None
-            contenders = await self._queue.contenders()
-            if contenders:
+            if self._node and (znode := await calls.find(self._node, watch=True)):
+                return Leader(znode.data, znode.stat.czxid)
+            self._node = None
+            if contenders := await self._queue.contenders():
                 self._node = f"{parent}/{contenders[0].name}"
                 self._turn_to(self._node, WatcherType.DATA)
-            else:
-                self._turn_to(parent, WatcherType.CHILDREN)
-                if not await self._queue.contenders(watch=True):
+                continue
+            self._turn_to(parent, WatcherType.CHILDREN)
+            try:
+                names, _ = await calls.children(parent, watch=True)
+                if not self._queue.layout.contenders(names):
+                    return None
+            except NoNode:
+                if await calls.exists(parent, watch=True) is None:
                     return None
 
     def _turn_to(self, path: str, kind: WatcherType) -> None:

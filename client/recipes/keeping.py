@@ -21,17 +21,17 @@ import trio
 from coord.client.calls import OPEN_ACL, Calls, once_permitted
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
 from coord.client.puts import put
-from coord.client.recipes.leftovers import Janitor, Leftover
+from coord.client.recipes.leftovers import Janitor, SharedName
 from coord.client.scopes import resting_on, scope
+from coord.client.znodes import Znode
 from coord.frozen import define
-from coord.wire.errors import NoNode
 
 KEPT_SECONDS = 30.0
 """The default time to live."""
 
 
 @define(eq=False)
-class KeptZnode(Leftover):
+class KeptZnode(SharedName):
     """The kept znode, which may exist."""
 
     is_owned = False
@@ -43,14 +43,9 @@ class KeptZnode(Leftover):
     is_in_doubt: bool = attrs.field(default=False, init=False)
     """Whether a later write was sent and not answered."""
 
-    async def take_away(self, calls: Calls) -> None:
-        """Delete it unless somebody else has written it; raise NoNode otherwise."""
-        await calls.sync()
-        assert self.path is not None
-        found, stat = await calls.get(self.path)
-        if stat.mzxid != self.mzxid and not (self.is_in_doubt and found == self.data):
-            raise NoNode(self.path)
-        await calls.delete(self.path, stat.version)
+    def is_ours(self, znode: Znode) -> bool:
+        """Whether nobody else has written the znode since."""
+        return znode.stat.mzxid == self.mzxid or (self.is_in_doubt and znode.data == self.data)
 
 
 class Kept:
@@ -73,7 +68,6 @@ class Kept:
         self._calls = calls
         self._znode = znode
         self._writing = trio.Lock()
-        self._renewing = trio.CancelScope()
 
     async def update(self, data: bytes) -> None:
         """Write other data; return when they are written.
@@ -86,29 +80,23 @@ class Kept:
         self._znode.data = data
         await self._write()
 
-    async def renew(self) -> None:
-        """Renew it until `stop`. For the client's own use."""
+    async def renew(self, renewing: trio.CancelScope) -> None:
+        """Renew it until the block ends. For the client's own use."""
         try:
-            with self._renewing:
+            with renewing:
                 while True:
                     await trio.sleep(self.seconds / 3)
                     await self._write()
         except Exception as error:  # noqa: BLE001  (it comes out of the block)
             self.failure = error
         finally:
-            if not self._renewing.cancel_called:
+            if not renewing.cancel_called:
                 self.failure = self.failure or ClientClosed(CLOSED)
                 self.scope.cancel()
-
-    def stop(self) -> None:
-        """Stop renewing it. For the client's own use."""
-        self._znode.is_unwanted = True
-        self._renewing.cancel()
 
     async def _write(self) -> None:
         async with self._writing:
             znode = self._znode
-            assert znode.path is not None
             znode.is_in_doubt = True
             write = partial(put, self._calls, znode.path, znode.data, OPEN_ACL)
             stat = await once_permitted(partial(write, idempotent=True, ttl=self.seconds))
@@ -123,11 +111,12 @@ async def keeping(
     parent, _, name = full.rpartition("/")
     znode = KeptZnode(await calls.loop.attached(), parent, name, full)
     kept = Kept(calls, znode, calls.user_path(full), seconds)
+    renewing = trio.CancelScope()
     try:
         await kept.update(data)
-        nursery.start_soon(kept.renew)
+        nursery.start_soon(kept.renew, renewing)
         with resting_on(lambda: kept.failure), kept.scope:
             yield kept
     finally:
-        kept.stop()
+        renewing.cancel()
         await janitor.remove(znode)  # if that fails, the znode expires

@@ -34,7 +34,7 @@ from functools import partial
 import attrs
 import trio
 
-from coord.client.calls import Calls, once_permitted
+from coord.client.calls import Calls, once_permitted, until_answered
 from coord.client.errors import CLOSED, ClientClosed, LockLost, ReplyLost
 from coord.client.recipes import lease_holder, multi
 from coord.client.recipes.holding import Acquirer, BaseHold, Place
@@ -44,12 +44,11 @@ from coord.client.recipes.queue import Queue
 from coord.client.scopes import scope
 from coord.client.session import DRIFT, MARGIN
 from coord.client.watch_registry import WatchSet
-from coord.client.znodes import Stat, Znode, new_marker
+from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
-from coord.wire.numbers import OpCode, WatcherType
-from coord.wire.requests import SetDataReply, SetDataRequest
+from coord.wire.numbers import WatcherType
 
 SKEW_SECONDS = 1.0
 """How far the servers' clocks may differ. Contenders wait this much longer."""
@@ -67,8 +66,6 @@ class LeaseTerm(Leftover):
 
     is_owned = False
 
-    token: int = attrs.field(default=0, init=False)
-    """The zxid at which it began."""
     sent_at: float = attrs.field(default=0.0, init=False)
     """When the last answered renewal was sent, by the client's clock."""
     ahead: float = attrs.field(default=0.0, init=False)
@@ -82,7 +79,6 @@ class LeaseTerm(Leftover):
     async def take_away(self, calls: Calls) -> None:
         """Release the lease; raise NoNode when this term is not the current one."""
         await calls.sync()
-        assert self.path is not None
         while True:
             root = await calls.get(self.parent)
             if root.data != self.name.encode():
@@ -118,6 +114,11 @@ class Lease(BaseHold):
     _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 
+    @property
+    def scope(self) -> trio.CancelScope:
+        """The body's cancel scope."""
+        return self._scope
+
     def _deadline(self) -> float:
         return self._term.sent_at + self.seconds * (1 - DRIFT - MARGIN)
 
@@ -125,17 +126,18 @@ class Lease(BaseHold):
         return super()._overdue() if self._calls.loop.is_forked else "its last renewal is too old"
 
     def _start_watching(self) -> None:
-        self._source.nursery.start_soon(self.renew)
-        self._source.nursery.start_soon(self.look)
+        self._source.nursery.start_soon(self._renew)
+        self._source.nursery.start_soon(self._watch_deadline)
         self._calls.loop.leases.add(self)
 
     async def _stop_watching(self) -> None:
         if self in self._calls.loop.leases:  # else the tasks could not be started
             self._calls.loop.leases.remove(self)
-            await self.stop()
+            self._renewing.cancel()
+            with trio.CancelScope(shield=True):
+                await self._stopped.wait()  # no renewal may be sent behind the release
 
-    async def renew(self) -> None:
-        """Renew it until `stop`. For the client's own use."""
+    async def _renew(self) -> None:
         try:
             with self._renewing:
                 while self._reason is None:
@@ -149,19 +151,12 @@ class Lease(BaseHold):
                 self.lose(CLOSED)
             self._stopped.set()
 
-    async def look(self) -> None:
-        """Lose it when no renewal was answered in time. For the client's own use."""
+    async def _watch_deadline(self) -> None:
         while self.lost is None:
             left = self._seconds_proved()
             if left <= 0:
                 self.lose("its renewals were not answered in time")
             await trio.sleep(min(left, LOOK_SECONDS))
-
-    async def stop(self) -> None:
-        """Stop renewing, and wait until no renewal can be sent. Brief, and cannot be cancelled."""
-        self._renewing.cancel()
-        with trio.CancelScope(shield=True):
-            await self._stopped.wait()
 
     async def _renew_when_due(self) -> None:
         clock = self._calls.loop.settings.clock
@@ -176,26 +171,21 @@ class Lease(BaseHold):
     async def _write(self) -> bool:
         """Renew the term once; return False if the renewal is not confirmed."""
         term = self._term
-        assert term.path is not None
         version = await lease_holder.version(self._calls, term.parent, term.marker)
         if version is None:
             raise NoNode(term.path)
         end = self._calls.loop.settings.clock() + term.ahead + self.seconds
         alias = lease_holder.path_below(term.parent)
-        try:
-            renewed, _ = await multi.commit(
+        # BadVersion: an earlier attempt arrived late, or kazoo has taken the lease.
+        with suppress(ReplyLost, BadVersion):
+            renewed, _ = await multi.apply(
                 self._calls,
                 multi.set_data(term.path, self._source.record),
                 multi.set_data(alias, lease_holder.record(term.marker, end), version),
             )
-        except ReplyLost:
-            return False
-        except MultiFailed as failed:
-            failed.raise_unless(BadVersion)
-            return False  # an earlier attempt arrived late, or kazoo has taken the lease
-        assert isinstance(renewed.reply, SetDataReply)
-        term.ahead = renewed.reply.stat.mtime / 1000 - self._calls.loop.settings.clock()
-        return True
+            term.ahead = renewed.stat.mtime / 1000 - self._calls.loop.settings.clock()
+            return True
+        return False
 
 
 @frozen
@@ -237,34 +227,34 @@ class LeaseContender(Acquirer):
         try:
             with WatchSet(self.calls.watches) as watched:
                 begin = partial(self._begin, term, watched, wait=wait)
-                while not await once_permitted(begin):
+                while (token := await once_permitted(begin)) is None:
                     pass
         except BaseException:
             await self.janitor.remove(term)
             raise
-        return Place(term, path, term.token)
+        return Place(term, path, token)
 
-    async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> bool:
-        """Try to begin the term; return False, possibly after a wait, if another try is needed."""
+    async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> int | None:
+        """Try to begin the term and return its token. None, possibly after a wait: try again."""
         watched.begin()
         watched.expect(self.parent, WatcherType.DATA)
-        try:
-            root = await self.calls.get(self.parent, watch=True)
-        except NoNode:
-            await self.calls.ensure(self.parent)
-            return False
+        root = await self.calls.get_or_create(self.parent, watch=True)
         if root.data == term.name.encode():
-            term.token = root.stat.mzxid  # it has begun, but the reply was lost
-            return True
+            return root.stat.mzxid  # it has begun, but the reply was lost
         left, ends = await self._term_before(root, watched)
         if left <= 0:
-            theirs = await lease_holder.find(self.calls, self.parent)
+            theirs = await self.calls.find(lease_holder.path_below(self.parent))
             if theirs is None:
                 return await self._replace(term, root, ends)
             left = lease_holder.seconds_left(theirs, await self._now_ms() / 1000)
             if left <= 0:
                 return await self._replace_kazoos(term, root, ends, wait=wait)
-        return await self._pause(left, watched, wait=wait)
+        if not wait:
+            path = self.calls.user_path(self.parent)
+            raise trio.WouldBlock(f"{path} is held for {left:.1f} s more")
+        with trio.move_on_after(min(left, PAUSE_SECONDS_MAX)):
+            await watched.wait()
+        return None
 
     async def _term_before(
         self, root: Znode, watched: WatchSet
@@ -273,60 +263,42 @@ class LeaseContender(Acquirer):
         if root.data.startswith(b"term-"):  # any other data are overwritten
             path = f"{self.parent}/{root.data.decode()}"
             watched.expect(path, WatcherType.DATA)
-            with suppress(NoNode):
-                standing = await self.calls.get(path, watch=True)
+            if standing := await self.calls.find(path, watch=True):
                 end = multi.delete(path, standing.stat.version)
                 return await self._seconds_left(standing), [end]
         return 0.0, []
 
-    async def _pause(self, seconds: float, watched: WatchSet, *, wait: bool) -> bool:
-        if not wait:
-            path = self.calls.user_path(self.parent)
-            raise trio.WouldBlock(f"{path} is held for {seconds:.1f} s more")
-        with trio.move_on_after(min(seconds, PAUSE_SECONDS_MAX)):
-            await watched.wait()
-        return False
-
     async def _replace_kazoos(
         self, term: LeaseTerm, root: Znode, ends: list[MultiOperation], *, wait: bool
-    ) -> bool:
+    ) -> int | None:
         """Begin the term under kazoo's lock, because kazoo may be about to take the lease."""
         entry = await self.door.acquire(wait=wait)
         try:
-            theirs = await lease_holder.find(self.calls, self.parent)
-            if theirs is not None:
+            path = lease_holder.path_below(self.parent)
+            if theirs := await self.calls.find(path):
                 if lease_holder.seconds_left(theirs, await self._now_ms() / 1000) > 0:
-                    return False
-                path = lease_holder.path_below(self.parent)
+                    return None
                 ends = [*ends, multi.delete(path, theirs.stat.version)]
             return await self._replace(term, root, ends)
         finally:
             await self.door.release(entry)
 
-    async def _replace(self, term: LeaseTerm, root: Znode, ends: list[MultiOperation]) -> bool:
-        assert term.path is not None
+    async def _replace(
+        self, term: LeaseTerm, root: Znode, ends: list[MultiOperation]
+    ) -> int | None:
         clock = self.calls.loop.settings.clock
         term.ahead = await self._now_ms() / 1000 - clock()
         begin = multi.set_data(self.parent, term.name.encode(), root.stat.version)
         term.sent_at = clock()
         alias = lease_holder.record(term.marker, term.sent_at + term.ahead + self.seconds)
+        creates = [multi.create(term.path, self.record), *lease_holder.creation(self.parent, alias)]
         try:
-            begun, *_ = await multi.commit(
-                self.calls,
-                begin,
-                *ends,
-                multi.create(term.path, self.record),
-                *lease_holder.creation(self.parent, alias),
-            )
+            with suppress(BadVersion, NoNode, NodeExists):  # another client was faster
+                begun, *_ = await multi.apply(self.calls, begin, *ends, *creates)
+                return int(begun.stat.mzxid)
         except ReplyLost:
             await self.calls.sync()
-            return False
-        except MultiFailed as failed:
-            failed.raise_unless(BadVersion, NoNode, NodeExists)
-            return False
-        assert isinstance(begun.reply, SetDataReply)
-        term.token = begun.reply.stat.mzxid
-        return True
+        return None
 
     async def _seconds_left(self, standing: Znode) -> float:
         """Return how long a term lasts without another renewal (rule 1)."""
@@ -346,13 +318,9 @@ class LeaseContender(Acquirer):
         clock = f"{self.parent}/clock"
         while True:
             try:
-                reply = await self.calls.write(OpCode.SET_DATA, SetDataRequest(clock, b"", -1))
+                return (await until_answered(partial(self.calls.set, clock, b""))).mtime_ms
             except NoNode:
                 await self.calls.ensure(clock)
-            except ReplyLost:
-                continue
-            else:
-                return Stat.of(reply.stat).mtime_ms
 
 
 @scope

@@ -13,14 +13,12 @@ takes a lease that is still held. The holder finds out at its next renewal.
 """
 
 import datetime
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from coord.client.calls import Calls
 from coord.client.recipes import multi
 from coord.client.znodes import Znode
 from coord.lazy import LazyModule
-from coord.wire.errors import NoNode
 from coord.wire.multi import MultiOperation
 
 if TYPE_CHECKING:
@@ -66,14 +64,7 @@ def creation(lease: str, data: bytes) -> list[MultiOperation]:
     return [multi.create(path), multi.set_data(path, data)]
 
 
-async def find(calls: Calls, lease: str) -> Znode | None:
-    """Return the znode, if there is one."""
-    with suppress(NoNode):
-        return await calls.get(path_below(lease))
-    return None
-
-
 async def version(calls: Calls, lease: str, marker: str) -> int | None:
     """Return the version of the znode, if it stands for this term."""
-    znode = await find(calls, lease)
+    znode = await calls.find(path_below(lease))
     return None if znode is None or marker.encode() not in znode.data else znode.stat.version

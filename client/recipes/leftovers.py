@@ -20,8 +20,8 @@ from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import is_of_a_hold
-from coord.client.recipes.multi import MultiFailed
 from coord.client.session import Session
+from coord.client.znodes import Znode
 from coord.frozen import define
 from coord.wire.errors import (
     AuthFailed,
@@ -51,8 +51,8 @@ class Leftover:
     parent: str
     marker: str
     """The unique part of its name."""
-    path: str | None = None
-    """None until the servers' sequence number is known."""
+    path: str = ""
+    """Empty until the servers' sequence number is known."""
     aliases: tuple[str, ...] = ()
     """Other znodes that are created and deleted with it."""
     is_unwanted: bool = attrs.field(default=False, init=False)
@@ -65,32 +65,46 @@ class Leftover:
     async def take_away(self, calls: Calls) -> None:
         """Delete it; raise NoNode when it is missing."""
         path = self.path or await self.find(calls)
-        if path is None:
+        if not path:
             return
         if not self.aliases:
             await calls.delete(path, session=self.session)
             return
         paths = (path, *self.aliases)
         try:
-            await multi.commit(calls, *map(multi.delete, paths), session=self.session)
-        except MultiFailed as failed:
-            failed.raise_unless(NoNode)
+            await multi.apply(calls, *map(multi.delete, paths), session=self.session)
+        except NoNode:
             for each in paths:  # somebody has deleted one of them
                 with suppress(NoNode):
                     await calls.delete(each, session=self.session)
-            raise failed.error from None
+            raise
 
-    async def find(self, calls: Calls) -> str | None:
-        """Find the znode by its marker, and note its aliases; return None if it does not exist."""
+    async def find(self, calls: Calls) -> str:
+        """Find the znode by its marker, and note its aliases; return "" if it does not exist."""
         await calls.sync(self.session)
-        try:
-            names, _ = await calls.children(self.parent, session=self.session)
-        except NoNode:
-            return None
+        names = await calls.names(self.parent, self.session)
         found = [f"{self.parent}/{name}" for name in names if self.marker in name]
         found.sort(key=lambda path: path[-10:])  # its number is lower than those of its aliases
         self.aliases = tuple(dict.fromkeys((*self.aliases, *found[1:])))
-        return found[0] if found else None
+        return found[0] if found else ""
+
+
+@define(eq=False)
+class SharedName(Leftover):
+    """A leftover whose name other clients use too, so only its content shows whose it is."""
+
+    def is_ours(self, znode: Znode) -> bool:
+        """Whether this client wrote the znode: by default, whether its data is the marker."""
+        return znode.data == self.marker.encode()
+
+    async def take_away(self, calls: Calls) -> None:
+        """Delete it; raise NoNode when it is missing or another client's."""
+        session = self.session if self.is_owned else None
+        await calls.sync(session)
+        znode = await calls.get(self.path, session=session)
+        if not self.is_ours(znode):
+            raise NoNode(self.path)
+        await calls.delete(self.path, znode.stat.version, session)
 
 
 class Janitor:
@@ -105,8 +119,7 @@ class Janitor:
         self._queue: deque[Leftover] = deque()
         self._wake = trio.Event()
         self._is_stuck = False
-        """Whether a task has timed out waiting for the first entry. Later tasks then do not
-        wait."""
+        """Whether a wait for the first entry has timed out. Later tasks then do not wait."""
         self._heir = trio.CancelScope()
         """Cancels `inherit`."""
 
@@ -136,17 +149,15 @@ class Janitor:
     async def finish(self) -> None:
         """Wait until the leftovers that would outlive the client's session are deleted."""
         self._heir.cancel()
-        for leftover in self._queue.copy():
-            if not leftover.is_owned or leftover.session.is_exported:
-                try:
-                    await leftover.done.wait()
-                finally:
-                    if not leftover.done.is_set():
-                        where = leftover.path or leftover.parent
-                        _log.warning(
-                            "%s stays behind: the client closed before a server could delete it",
-                            where,
-                        )
+        lasting = [each for each in self._queue if not each.is_owned or each.session.is_exported]
+        try:
+            for leftover in lasting:
+                await leftover.done.wait()
+        finally:
+            for where in (each.path or each.parent for each in lasting if not each.done.is_set()):
+                _log.warning(
+                    "%s stays behind: the client closed before a server could delete it", where
+                )
 
     async def inherit(self, session: Session, seconds: float) -> None:
         """Delete the contenders and holds that a killed client left in a resumed session.

@@ -118,9 +118,7 @@ class Lines:
         trio.WouldBlock instead of waiting.
         """
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
-        line = self._lines.get(path)
-        if line is None:
-            line = self._lines[path] = _Line()
+        line = self._lines[path] = self._lines.get(path) or _Line()
         if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
             raise RuntimeError(f"this task holds {path} and would wait for itself")
         if wait and line.turns and line.watching is None:

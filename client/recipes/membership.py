@@ -34,15 +34,12 @@ from coord.client.errors import (
 from coord.client.recipes.health import HealthCheck
 from coord.client.recipes.leftovers import Janitor, Leftover
 from coord.client.scopes import resting_on, scope
-from coord.client.session import Session
 from coord.client.transactions import Guard
 from coord.client.waiting import waiting_for
 from coord.client.watches import Iteration, TreeWatch
-from coord.client.znodes import Stat
 from coord.frozen import define
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import SetDataRequest
+from coord.wire.numbers import CreateFlag, WatcherType
 
 SESSIONS_MAX = 16
 """How many sessions a member remembers. The znodes of older ones have long expired."""
@@ -54,7 +51,6 @@ class Registration(Leftover):
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it; raise NoNode when it is missing or another session's."""
-        assert self.path is not None
         await calls.sync(self.session)
         stat = await calls.exists(self.path, session=self.session)
         if stat is None or stat.ephemeral_owner != self.session.id:
@@ -80,8 +76,7 @@ class Member:
         self.path = path
         """The znode, as the client sees it."""
         self.token = 0
-        """The fencing token: the znode's czxid, which grows with each registration; 0 without
-        one."""
+        """The fencing token, which grows with each registration: the znode's czxid, or else 0."""
         self.left_by = trio.CancelScope()
         """The body's cancel scope: cancelled when the membership cannot be kept up."""
         self.failure: Exception | None = None
@@ -175,14 +170,12 @@ class Member:
         """Withdraw the member while its check fails, until cancelled. For the client's own use."""
         with scope:
             while True:
-                self._set_out(is_out=not await health.passes(self.path))
+                is_out = not await health.passes(self.path)
+                if is_out != self._is_out:
+                    self._is_out = is_out
+                    self._waiter.raise_flag()
+                    self._lot.unpark_all()
                 await trio.sleep(health.seconds)
-
-    def _set_out(self, *, is_out: bool) -> None:
-        if is_out != self._is_out:
-            self._is_out = is_out
-            self._waiter.raise_flag()
-            self._lot.unpark_all()
 
     async def run(self) -> None:
         """Keep the znode up to date until `stop`. For the client's own use."""
@@ -221,52 +214,33 @@ class Member:
                 self.registration = Registration(session, parent, name, self._full)
             try:
                 stat = await self._calls.exists(self._full, watch=True, session=session)
-                if stat is None and self._is_out:
+                wanted = self._wanted
+                if stat is None and not self._is_out:
                     self.token = 0
-                    return False
-                if stat is None:
-                    await self._create(session)
-                elif stat.ephemeral_owner == session.id and not self._is_out:
-                    if self._written == self._wanted:
-                        self.token = stat.czxid
-                        return True
-                    await self._set(session)
-                elif stat.ephemeral_owner in self._sessions:
-                    self.token = 0
+                    _, stat = await self._calls.create(
+                        self._full, self._data, CreateFlag.EPHEMERAL, session=session
+                    )
+                elif stat is None or stat.ephemeral_owner != session.id or self._is_out:
+                    self.token = 0  # the member is out, or the znode is another session's
+                    if stat is None or stat.ephemeral_owner not in self._sessions:
+                        return False
                     await self._calls.delete(self._full, stat.version, session)
+                    continue
+                elif self._written < wanted:
+                    stat = await self._calls.set(self._full, self._data, session=session)
                 else:
-                    self.token = 0
-                    return False
+                    self.token = stat.czxid
+                    return True
+                self.token, self._written = stat.czxid, wanted
             except (NodeExists, BadVersion, SessionExpired, ReplyLost):
                 continue  # read it again
             except NoNode:
                 await self._calls.ensure(self._full.rpartition("/")[0] or "/")
 
-    async def _create(self, session: Session) -> None:
-        self.token = 0
-        wanted = self._wanted
-        _, stat = await self._calls.create(
-            self._full, self._data, CreateFlag.EPHEMERAL, session=session
-        )
-        self._taken(wanted, stat)
-
-    async def _set(self, session: Session) -> None:
-        wanted = self._wanted
-        request = SetDataRequest(self._full, self._data, -1)
-        reply = await self._calls.write(OpCode.SET_DATA, request, session)
-        self._taken(wanted, Stat.of(reply.stat))
-
-    def _taken(self, wanted: int, stat: Stat) -> None:
-        self.token = stat.czxid
-        self._written = wanted
-
 
 @scope
 async def membership(
-    make: Callable[[], Member],
-    nursery: trio.Nursery,
-    janitor: Janitor,
-    health: HealthCheck | None,
+    make: Callable[[], Member], nursery: trio.Nursery, janitor: Janitor, health: HealthCheck | None
 ) -> AsyncIterator[Member]:
     """Be a member while the body runs.
 

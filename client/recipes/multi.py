@@ -4,6 +4,8 @@ Unlike `Transaction`, they take the servers' paths, can be pinned to a session, 
 write failed, so that a recipe can decide what to do next.
 """
 
+from typing import Any
+
 from coord.client.calls import OPEN_ACL, Calls
 from coord.client.session import Session
 from coord.client.transactions import failure
@@ -67,3 +69,13 @@ async def commit(
         if code not in (0, RuntimeInconsistency.code):
             raise MultiFailed(place, failure(operations[place], code, calls))
     return reply.results
+
+
+async def apply(
+    calls: Calls, *operations: MultiOperation, session: Session | None = None
+) -> list[Any]:
+    """Like `commit`, but return the replies, and raise the failed write's own error."""
+    try:
+        return [result.reply for result in await commit(calls, *operations, session=session)]
+    except MultiFailed as failed:
+        raise failed.error from None

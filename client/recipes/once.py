@@ -18,6 +18,7 @@ for half an hour therefore raises OutcomeUnknown, and does not trust a missing m
 """
 
 from contextlib import suppress
+from typing import Any, TypeVar, cast
 
 import attrs
 
@@ -32,6 +33,8 @@ from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiResult
 from coord.wire.numbers import OpCode
 from coord.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
+
+T = TypeVar("T")
 
 PREFIX = "op-"
 """The prefix of a mark's name."""
@@ -69,6 +72,8 @@ class Operation:
     name: str
     """The operation's name in errors, such as "add"."""
     marker: str = attrs.field(factory=new_marker, init=False)
+    _values: list[Any] = attrs.field(factory=list, init=False)
+    """The value of each attempt of `replace` that may have been applied."""
     _began: float = attrs.field(init=False)
 
     @_began.default
@@ -87,15 +92,30 @@ class Operation:
         attempt was lost on its way: the caller should read again and retry. Raise OutcomeUnknown
         when the outcome cannot be found out.
         """
+        is_retried = False
         try:
-            done = await self._attempt(operations, note)
+            return await self._attempt(operations, note)
         except (NotDone, MultiFailed):
+            is_retried = True
             raise
-        except BaseException:
-            self._drop()  # nobody will read the mark any more
+        finally:
+            if not is_retried:  # the delete goes behind all earlier requests; nobody waits for it
+                self.calls.loop.post(OpCode.DELETE, DeleteRequest(self.mark, -1))
+
+    async def replace(self, stat: Stat, value: T, data: bytes, *guards: MultiOperation) -> T:
+        """Attempt to write a value's data to the folder, conditional on the Stat's version.
+
+        Return the value that was written, which may be that of an earlier attempt.
+        """
+        write = multi.set_data(self.folder, data, stat.version)
+        self._values.append(value)
+        try:
+            done = await self.attempt(*guards, write, note=b"%d" % len(self._values))
+        except MultiFailed:
+            self._values.pop()
             raise
-        self._drop()
-        return done
+        await sweep(self.calls, stat, self.folder, done.time_ms)
+        return cast("T", self._values[int(done.note) - 1])
 
     async def _attempt(self, operations: tuple[MultiOperation, ...], note: bytes) -> Done:
         # The mark comes first. If an earlier attempt was applied, the multi fails at the mark, and
@@ -129,10 +149,6 @@ class Operation:
     async def _read(self) -> Done:
         found = await self.calls.get(self.mark)
         return Done(found.data, found.stat.ctime_ms)
-
-    def _drop(self) -> None:
-        """Send the mark's delete behind all earlier requests, and do not wait for the reply."""
-        self.calls.loop.post(OpCode.DELETE, DeleteRequest(self.mark, -1))
 
 
 async def sweep(calls: Calls, folder: Stat, path: str, now_ms: int) -> None:

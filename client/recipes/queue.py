@@ -18,7 +18,6 @@ release wakes only those that it concerns. These rules keep the queue safe:
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -28,7 +27,6 @@ from coord.client.recipes import multi
 from coord.client.recipes.holding import Acquirer, Place
 from coord.client.recipes.layouts import Contender, Kind, Layout
 from coord.client.recipes.leftovers import Leftover
-from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.strays import Sweeping, may_hold
 from coord.client.session import Session
 from coord.client.znodes import Stat
@@ -91,19 +89,9 @@ class Queue(Acquirer):
         turn = await self.lines.take(self.parent, alone=self.kind == "write", wait=wait)
         return await self._in_turn(turn, self._acquire(wait=wait))
 
-    async def contenders(
-        self, session: Session | None = None, *, watch: bool = False
-    ) -> list[Contender]:
+    async def contenders(self, session: Session | None = None) -> list[Contender]:
         """Return all contenders in their order."""
-        return self.layout.contenders(await self._names(session, watch=watch))
-
-    async def _names(self, session: Session | None, *, watch: bool = False) -> list[str]:
-        while True:
-            try:
-                return (await self.calls.children(self.parent, watch=watch, session=session))[0]
-            except NoNode:
-                if not watch or await self.calls.exists(self.parent, watch=True) is None:
-                    return []
+        return self.layout.contenders(await self.calls.names(self.parent, session))
 
     async def _acquire(self, *, wait: bool) -> Place:
         while True:
@@ -131,7 +119,7 @@ class Queue(Acquirer):
 
     async def _refuse_if_held(self, session: Session) -> None:
         with suppress(SessionExpired):  # joining meets the same error, and starts over
-            names = await self._names(session)
+            names = await self.calls.names(self.parent, session)
             contenders = self.layout.contenders(names)
             if self.layout.aliases:
                 contenders = may_hold(contenders, names)
@@ -158,7 +146,7 @@ class Queue(Acquirer):
             if isinstance(place.leftover, Sweeping):
                 names, contenders = await place.leftover.look(self.calls)
             else:
-                names = await self._names(place.session)
+                names = await self.calls.names(self.parent, place.session)
                 contenders = self.layout.contenders(names)
             if any(path.rpartition("/")[2] not in names for path in place.paths):
                 raise Displaced  # also for a missing alias: its library would let others pass us
@@ -179,12 +167,10 @@ async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> N
     """Wait until a znode is deleted."""
     waiter = calls.watches.wait_for(path, WatcherType.DATA)
     try:
-        while True:
-            waiter.lower_flag()
-            await calls.get(path, watch=True, session=session)
+        waiter.lower_flag()
+        while await calls.find(path, watch=True, session=session):
             await waiter.wait()
-    except NoNode:
-        return
+            waiter.lower_flag()
     finally:
         calls.watches.leave(waiter)
 
@@ -198,11 +184,7 @@ async def create(
         reply = await calls.write(OpCode.CREATE2, requests[0], session)
         return reply.path, Stat.of(reply.stat)
     creates = [MultiOperation(OpCode.CREATE2, each) for each in requests]
-    try:
-        results = await multi.commit(calls, *creates, session=session)
-    except MultiFailed as failed:
-        raise failed.error from None
-    replies: list[Any] = [result.reply for result in results]
+    replies = await multi.apply(calls, *creates, session=session)
     leftover.path, *aliases = (reply.path for reply in replies)
     leftover.aliases = tuple(aliases)
     if isinstance(replies[0], Create2Reply):
@@ -230,8 +212,8 @@ async def join(
             await calls.ensure(place.leftover.parent, container=container)
         except (ReplyLost, NodeExists):
             path = await place.leftover.find(calls)
-            stat = None if path is None else await calls.exists(path, session=place.session)
-            found = None if path is None or stat is None else (path, stat)
+            stat = await calls.exists(path, session=place.session) if path else None
+            found = None if stat is None else (path, stat)
     path, stat = found
     if stat.ephemeral_owner != place.session.id:
         raise Displaced

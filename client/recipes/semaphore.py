@@ -33,7 +33,7 @@ from coord.client.watch_registry import WatchSet
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import CheckRequest, CreateRequest, SetDataRequest
+from coord.wire.requests import CheckRequest, CreateRequest
 
 
 @frozen
@@ -83,10 +83,8 @@ class Semaphore(Acquirer):
         """Raise WouldBlock when no permit is free, or somebody waits for one already."""
         session = await self.calls.loop.attached()
         with suppress(SessionExpired):  # the door meets the same error, and starts over
-            if (
-                await self.door.contenders(session)
-                or await self._version_with_room(session, None) is None
-            ):
+            is_waited_for = await self.door.contenders(session)
+            if is_waited_for or await self._version_with_room(session, None) is None:
                 raise self._would_block()
 
     def _would_block(self) -> trio.WouldBlock:
@@ -108,10 +106,8 @@ class Semaphore(Acquirer):
         """Raise ValueError while another library has permits of its own here."""
         if self.layout.alias is None or self.limit_path is None:
             return
-        names: list[str] = []
         door = await self.calls.exists(f"{self.limit_path}-__lock__", session=session)
-        with suppress(NoNode):
-            names, _ = await self.calls.children(self.limit_path, session=session)
+        names = await self.calls.names(self.limit_path, session)
         if (door is not None and door.num_children) or any(map(BARE_KAZOO.fullmatch, names)):
             library = "kazoo"
         elif "leases" in names:
@@ -137,22 +133,15 @@ class Semaphore(Acquirer):
             assert self.limit is not None
             return self.limit, -1
         while True:
-            try:
-                znode = await self.calls.get(path, watch=watch, session=session)
-            except NoNode:
-                await self.calls.ensure(path)
-                continue
+            znode = await self.calls.get_or_create(path, watch=watch, session=session)
             if znode.data.strip().isdigit():
                 return int(znode.data), znode.stat.version
             if self.limit is None:
                 raise ValueError(f"{path} has no limit yet: its data is {znode.data!r}")
             if znode.data:  # foreign data: leave them, as kazoo does
                 return self.limit, znode.stat.version
-            try:
-                request = SetDataRequest(path, b"%d" % self.limit, znode.stat.version)
-                await self.calls.write(OpCode.SET_DATA, request, session)
-            except (BadVersion, ReplyLost):
-                continue  # read it again
+            with suppress(BadVersion, ReplyLost):  # the next read shows what is there
+                await self.calls.set(path, b"%d" % self.limit, znode.stat.version, session)
 
     async def _take(self, place: Place, entry: Place, version: int) -> None:
         loop, watches = self.calls.loop, self.calls.watches
@@ -160,7 +149,8 @@ class Semaphore(Acquirer):
         if self.limit_path is not None:
             limit = Standing(OpCode.CHECK, CheckRequest(self.limit_path, version))
         guard, session = Guard(entry.path, limit), entry.session
-        pinned = PinnedCalls(loop, watches, session=session, guard=guard, lost=self._left_door)
+        left_door = partial(LockLost, self.door.parent, 0)
+        pinned = PinnedCalls(loop, watches, session=session, guard=guard, lost=left_door)
         name = self.layout.name(place.leftover.marker, session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if self.layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]
@@ -171,9 +161,6 @@ class Semaphore(Acquirer):
             await join(self.calls, place, make, container=self._has_containers)
         except LockLost as lost:
             raise Displaced from lost
-
-    def _left_door(self, reason: str) -> LockLost:
-        return LockLost(self.door.parent, 0, reason)
 
     @property
     def _has_containers(self) -> bool:

@@ -144,7 +144,7 @@ class Sweeping(Leftover):
         """Delete it; raise NoNode when it is missing."""
         try:
             self.path = self.path or await self.find(calls)
-            if self.path is None:
+            if not self.path:
                 return
             if self._heir is not None:
                 with suppress(MultiFailed):
@@ -219,11 +219,8 @@ class Sweeping(Leftover):
 
     async def _commit(self, calls: Calls, *operations: MultiOperation) -> None:
         """Apply the writes only if our znodes, which make Go fail, still exist."""
-        checks = map(multi.check, (self.path or "", *self.aliases))
-        try:
-            await multi.commit(calls, *checks, *operations, session=self.session)
-        except MultiFailed as failed:
-            raise failed.error from None
+        checks = map(multi.check, (self.path, *self.aliases))
+        await multi.apply(calls, *checks, *operations, session=self.session)
 
     def _path(self, name: str) -> str:
         return f"{self.parent}/{name}"

@@ -18,11 +18,10 @@ from inspect import isawaitable
 
 from coord.client.arguments import refuse_fraction, refuse_odd_data
 from coord.client.calls import Calls
-from coord.client.recipes import multi, once
+from coord.client.recipes import once
 from coord.client.recipes.lines import Lines
 from coord.client.recipes.multi import MultiFailed
 from coord.client.transactions import Guard, demanded
-from coord.client.znodes import Znode
 from coord.wire.errors import BadVersion, NoNode
 
 
@@ -46,10 +45,8 @@ class Value:
 
     async def get(self) -> bytes:
         """Return the value that this client's server has. Call `zk.sync()` first for the latest."""
-        try:
-            return (await self._calls.get(self._path)).data
-        except NoNode:
-            return b""
+        znode = await self._calls.find(self._path)
+        return b"" if znode is None else znode.data
 
     async def set(self, data: bytes, *, guard: Guard | None = None) -> None:
         """Replace the value, whatever it is.
@@ -98,39 +95,25 @@ class Value:
         """Apply a change and return the new value; None if the function returned None."""
         operation = once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
-        attempts: list[bytes] = []  # the data of each attempt that may have been applied
         turn = await self._lines.take(f"{self._path} for a change", alone=True, wait=True)
         try:
             while True:
-                znode = await self._read()
+                znode = await self._calls.get_or_create(self._path)
                 after = change(znode.data)
                 if isawaitable(after):  # it runs in another thread, or another loop
                     after = await after
                 if after is None:
                     return None
-                write = multi.set_data(self._path, after, znode.stat.version)
-                attempts.append(after)
                 try:
-                    done = await operation.attempt(*guards, write, note=b"%d" % len(attempts))
+                    return await operation.replace(znode.stat, after, after, *guards)
                 except once.NotDone:
                     continue
                 except MultiFailed as failed:
                     if 0 <= failed.place < len(guards):
                         raise failed.error from None
                     failed.raise_unless(BadVersion, NoNode)
-                    attempts.pop()
-                    continue
-                await once.sweep(self._calls, znode.stat, self._path, done.time_ms)
-                return attempts[int(done.note) - 1]
         finally:
             turn.leave()
-
-    async def _read(self) -> Znode:
-        while True:
-            try:
-                return await self._calls.get(self._path)
-            except NoNode:
-                await self._calls.ensure(self._path)
 
 
 class Counter:

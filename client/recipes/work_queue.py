@@ -42,7 +42,7 @@ from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi, once
 from coord.client.recipes.holding import Acquirer, Place
-from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.leftovers import SharedName
 from coord.client.recipes.locks import Held
 from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
@@ -74,9 +74,6 @@ def _warn_of_dead(calls: Calls, name: str, bucket: "Bucket", attempts: int) -> N
     _log.warning(
         "an entry was claimed %d times and never finished, so it is dead: %s", attempts, where
     )
-
-
-# Entries.
 
 
 SWEEP_EVERY = 100
@@ -155,27 +152,7 @@ def creations(stat: Stat) -> int:
     return (stat.cversion + stat.num_children) // 2
 
 
-async def delete_bucket(calls: Calls, bucket: Bucket) -> None:
-    """Delete a bucket that is not the newest, if it is empty."""
-    with suppress(NoNode, NotEmpty, ReplyLost):  # a later worker tries again
-        await calls.delete(bucket.path)
-        await calls.delete(bucket.taken)
-
-
 # Claims.
-
-
-@define(eq=False)
-class ClaimZnode(Leftover):
-    """The znode of a claim. It is named after the entry, so only its data says whose it is."""
-
-    async def take_away(self, calls: Calls) -> None:
-        """Delete it; raise NoNode when it is missing or another worker's."""
-        assert self.path is not None
-        await calls.sync(self.session)
-        if (await calls.get(self.path, session=self.session)).data != self.marker.encode():
-            raise NoNode(self.path)
-        await calls.delete(self.path, session=self.session)
 
 
 @define(eq=False)
@@ -301,9 +278,7 @@ class Claim(Held):
                 if await self._calls.exists(claimed.entry, session=session) is not None:
                     raise self._error("its znode was deleted") from None
             except MultiFailed as failed:
-                raise self._error(
-                    f"another worker has claimed the entry: {failed.error!r}"
-                ) from None
+                raise self._taken_over(failed) from None
             return ()
 
     async def _end_with(self, writes: tuple[MultiOperation, ...]) -> tuple[MultiResult, ...]:
@@ -322,11 +297,12 @@ class Claim(Held):
                 if failed.place < 0:
                     raise failed.error from None
                 if failed.place < len(own):
-                    raise self._error(
-                        f"another worker has claimed the entry: {failed.error!r}"
-                    ) from None
+                    raise self._taken_over(failed) from None
                 raise MultiFailed(failed.place - len(own), failed.error) from None
             return done.results[len(own) :]
+
+    def _taken_over(self, failed: MultiFailed) -> LockLost:
+        return self._error(f"another worker has claimed the entry: {failed.error!r}")
 
     async def _fail(self) -> None:
         """Move the entry to `dead` if this was its last attempt."""
@@ -425,10 +401,11 @@ class Claims(Acquirer):
                 except NoNode:
                     continue
                 if not names and name != buckets[-1]:
-                    await delete_bucket(self.calls, bucket)
+                    with suppress(NoNode, NotEmpty, ReplyLost):  # a later worker tries again
+                        await self.calls.delete(bucket.path)
+                        await self.calls.delete(bucket.taken)
                 free = sorted((each for each in names if each not in taken), key=by_age)
-                claimed = await self._claim_one(session, bucket, free)
-                if claimed is not None:
+                if claimed := await self._claim_one(session, bucket, free):
                     return claimed
                 is_any_untried = is_any_untried or bool(free)
             if not is_any_untried:
@@ -441,23 +418,20 @@ class Claims(Acquirer):
     async def _claim_one(self, session: Session, bucket: Bucket, free: list[str]) -> Claimed | None:
         """Claim the oldest entry, or a random one after a lost race. Shortens `free`."""
         for _ in range(min(TRIES_MAX, len(free))):
-            name = free.pop(0)
-            claimed = await self._claim(session, bucket, name)
-            if claimed is not None:
+            if claimed := await self._claim(session, bucket, free.pop(0)):
                 return claimed
             random.shuffle(free)
         return None
 
     async def _claim(self, session: Session, bucket: Bucket, name: str) -> Claimed | None:
-        try:
-            znode = await self.calls.get(f"{bucket.path}/{name}", session=session)
-        except NoNode:
+        znode = await self.calls.find(f"{bucket.path}/{name}", session=session)
+        if znode is None:
             return None
         if znode.stat.version >= self.attempts:
             await self._bury(session, bucket, name, znode)
             return None
         path = f"{self.places.taken}/{name}"
-        leftover = ClaimZnode(session, self.places.taken, new_marker(), path)
+        leftover = SharedName(session, self.places.taken, new_marker(), path)
         attempt = znode.stat.version + 1
         claimed = Claimed(leftover, path, bucket=bucket, data=znode.data, attempt=attempt)
         try:
@@ -484,9 +458,7 @@ class Claims(Acquirer):
             return False
         except ReplyLost:
             await self.calls.sync(session)
-            try:
-                found = await self.calls.get(claimed.path, session=session)
-            except NoNode:
+            if (found := await self.calls.find(claimed.path, session=session)) is None:
                 return False
             claimed.token = found.stat.czxid
             return found.data == marker
@@ -584,7 +556,7 @@ class WorkQueue:
         operation = once.Operation(self._calls, self._places.marks, "put")
         guards = demanded(guard, self._calls)
         if self._puts % SWEEP_EVERY == 0:
-            self._places.refuse_kazoos(self._calls, await self._names(self._places.root))
+            self._places.refuse_kazoos(self._calls, await self._calls.names(self._places.root))
             await self._sweep()
         self._puts += 1
         while True:
@@ -623,7 +595,7 @@ class WorkQueue:
         print(await queue.size(), "to do,", len(await queue.dead()), "dead")
         """
         size = 0
-        for name in await self._names(self._places.entries):
+        for name in await self._calls.names(self._places.entries):
             stat = await self._calls.exists(self._places.bucket(name).path)
             size += 0 if stat is None else stat.num_children
         return size
@@ -635,20 +607,18 @@ class WorkQueue:
             print(entry.id, entry.data)
         """
         found = []
-        for bucket in await self._names(self._places.dead):
+        for bucket in await self._calls.names(self._places.dead):
             folder = self._places.bucket(bucket).dead
-            for name in sorted(await self._names(folder), key=by_age):
-                try:
-                    znode = await self._calls.get(f"{folder}/{name}")
-                except NoNode:
-                    continue
-                found.append(Entry(id_of(name), znode.data))
+            for name in sorted(await self._calls.names(folder), key=by_age):
+                znode = await self._calls.find(f"{folder}/{name}")
+                if znode is not None:
+                    found.append(Entry(id_of(name), znode.data))
         return found
 
     async def _newest(self) -> Bucket:
         """Return a bucket that has room for another entry."""
         while True:
-            names = await self._names(self._places.entries)
+            names = await self._calls.names(self._places.entries)
             self._places.refuse_kazoos(self._calls, names)
             number = int(names[-1]) if names else 0
             if names:
@@ -664,12 +634,6 @@ class WorkQueue:
                 continue
             except NoNode:
                 await self._places.ensure(self._calls)
-
-    async def _names(self, path: str) -> list[str]:
-        try:
-            return sorted((await self._calls.children(path))[0])
-        except NoNode:
-            return []
 
     async def _sweep(self) -> None:
         # A new znode tells the servers' time. It is ephemeral in case its delete is lost.

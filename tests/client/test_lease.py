@@ -39,6 +39,13 @@ async def test_one_holds_it_and_the_next_has_a_greater_token(timed, zk, other):
     assert terms(timed) == []
 
 
+async def test_cancelling_its_scope_ends_the_body_and_the_term(timed, zk):
+    async with zk.lease("/l", TERM) as lease:
+        lease.scope.cancel()
+        await trio.sleep_forever()
+    assert terms(timed) == []
+
+
 @pytest.mark.parametrize("quietly", [False, True])
 async def test_it_outlives_its_session(timed, zk, quietly):
     """Also where a renewal finds out that the session has ended."""
