@@ -93,6 +93,8 @@ GARBAGE_OBJECTS = 50_000
 LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
 """What is imported only at its first use: by then an upgrade may have replaced its files."""
 EVENTS_KEPT = 100
+DELETIONS_KEPT = 4096
+"""The most deletes that the console can take from the replica at a time."""
 RELOADS_MAX = 3
 """Without an end of the process: one that needs more has a fault that no other state mends."""
 
@@ -584,6 +586,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
             connects_max=config.connects_max,
             connects_per_s=config.connects_per_s,
             connections_per_host=config.connections_per_host,
+            deletions_kept=0 if config.admin_address is None else DELETIONS_KEPT,
         ),
         addresses=MemberAddresses(*config.reached) if config.reached else None,
         joins=bool(config.join),

@@ -5,7 +5,6 @@ the departures that matter. A hold that began before this replica started, loade
 overran the ring gets an earliest and a latest time.
 """
 
-from collections import deque
 from typing import Final
 
 from coord.console.contenders import (
@@ -21,8 +20,6 @@ from coord.state import record as znode
 from coord.state.paths import ROOT
 
 COLLECT_EVERY_S: Final = 0.25
-DELETIONS_MAX: Final = 4096
-"""Between two collections."""
 PARENTS_MAX: Final = 1000
 PARENT_BYTES_MAX: Final = 4096
 DEPARTURES_MAX: Final = 64
@@ -35,8 +32,7 @@ class HoldDates:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._machine = machine = replica.machine
-        self._deletions: deque[tuple[bytes, int, int]] = deque(maxlen=DELETIONS_MAX)
-        replica.clients.deletions = self._deletions
+        replica.clients.deletions.clear()
         self._departures: dict[bytes, list[Departure]] = {}
         """By parent; the parent with the newest departure comes last."""
         self._horizon = machine.zxid, machine.time_ms
@@ -44,11 +40,11 @@ class HoldDates:
 
     def collect(self) -> float:
         """Take the departures out of the ring; a chore."""
-        machine, deletions = self._replica.machine, self._deletions
+        machine, deletions = self._replica.machine, self._replica.clients.deletions
         if machine is not self._machine or self._replica.reload.is_needed:
             self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)
             deletions.clear()
-        elif len(deletions) == DELETIONS_MAX:
+        elif deletions and len(deletions) == deletions.maxlen:
             self._horizon = deletions[0][1:]
         parents = set()
         for path, zxid, time_ms in deletions:

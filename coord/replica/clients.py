@@ -132,9 +132,9 @@ class Clients(Audience):
         self._asked_ms = 0
         """When a client last sent a request other than a ping."""
         self.latency = Latency()
-        self.deletions: deque[tuple[bytes, int, int]] | None = None
-        """Path, zxid and time of the newest deletes, from which a console dates the holds of locks.
-        None without a console."""
+        self.deletions: deque[tuple[bytes, int, int]] = deque(maxlen=limits.deletions_kept)
+        """Path, zxid and time of the newest deletes, by which the console dates holds."""
+        self._keeps_deletions = limits.deletions_kept > 0
         self._received_count = self._sent_count = 0
         """Requests and replies that no open connection counts any more."""
 
@@ -522,7 +522,7 @@ class Clients(Audience):
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """Notify the clients that watch a znode and may read it."""
-        if event == NODE_DELETED and self.deletions is not None:
+        if event == NODE_DELETED and self._keeps_deletions:
             self.deletions.append((path, zxid, self.machine.time_ms))
         if self.watches.count and (groups := self.watches.trigger(event, path)):
             self.back_pressure.fan_out.tell(groups, event, path, zxid, acl)

@@ -22,7 +22,7 @@ Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
 
 @frozen(kw_only=True)
 class ClientLimits:
-    """What a replica allows its clients. Where the default is 0, that means no limit."""
+    """What a replica allows its clients. A limit of 0 means no limit."""
 
     session_timeouts_ms: tuple[int, int] | None = None
     """The shortest and the longest; None: 2 and 20 ticks, as in ZooKeeper."""
@@ -46,6 +46,8 @@ class ClientLimits:
     busy_ms: int = 10
     """A round that has taken this long applies no further entry, and gives no client a second
     costly read."""
+    deletions_kept: int = 0
+    """Recent deletes that are remembered for the console; 0: none."""
 
 
 @frozen(kw_only=True)

@@ -17,8 +17,8 @@ WRITER, READER, UPGRADE = f"{HEX}__lock__", f"{HEX}__rlock__", f"{HEX}-up__lock_
 class QueueStage:
     """One replica, one client, and the replica's console."""
 
-    def __init__(self):
-        self.ensemble = ServedEnsemble.led(1)
+    def __init__(self, deletions_kept=4096):
+        self.ensemble = ServedEnsemble.led(1, deletions_kept=deletions_kept)
         self.client = self.ensemble.client(1)
         self.restart_console()
         self.create("/q")
@@ -105,10 +105,9 @@ def test_readers_hold_since_the_writer_left_and_an_upgrade_since_the_other_reade
 
 
 @pytest.mark.parametrize("loss", ["restart", "overrun", "eviction"])
-def test_a_replica_that_has_missed_the_release_gives_bounds(stage, monkeypatch, loss):
-    monkeypatch.setattr(departures, "DELETIONS_MAX", 2 if loss == "overrun" else 100)
+def test_a_replica_that_has_missed_the_release_gives_bounds(monkeypatch, loss):
     monkeypatch.setattr(departures, "PARENTS_MAX", 1)
-    stage.restart_console()
+    stage = QueueStage(deletions_kept=2 if loss == "overrun" else 100)
     stage.create("/z")
     first, others = stage.join(), [stage.join(parent="/z") for _ in range(3)]
     stage.join()

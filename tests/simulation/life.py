@@ -50,6 +50,7 @@ class Life(VirtualProcess):
                 limits=ClientLimits(
                     local_sessions="upgrade" if plan.has_local_sessions else "off",
                     busy_ms=plan.busy_ms,
+                    deletions_kept=plan.deletions_kept,
                 ),
                 budget=plan.budget,
             ),

@@ -153,6 +153,7 @@ class Plan:
     budget: Budget = BUDGET
     busy_ms: int = 10
     """No time passes in a round: with 0 each applies one entry."""
+    deletions_kept: int = 0
     sleeps: bool = False
     """A host sleeps until its replica is due, as the real loop does; else it wakes every tick."""
     has_feeds: bool = False
