@@ -112,10 +112,18 @@ def _guard(given: object) -> Guard:
     return given
 
 
-def failure(operation: MultiOperation, code: int, calls: Calls) -> ZooKeeperError:
-    """Return the error of an operation that failed in a transaction."""
-    is_of_guard = isinstance(operation, Standing)  # any failure means that the hold has ended
-    return refusal(NoNode.code if is_of_guard else code, operation.request, calls.user_path)
+def first_failure(
+    request: MultiRequest, reply: MultiReply, calls: Calls
+) -> tuple[int, ZooKeeperError] | None:
+    """Return the position and the error of the operation that made a transaction fail, if any."""
+    for place, result in enumerate(reply.results):
+        code = result.reply.code if isinstance(result.reply, ErrorReply) else 0
+        if code not in (0, RuntimeInconsistency.code):
+            operation = request.operations[place]
+            if isinstance(operation, Standing):
+                code = NoNode.code  # any failure means that the hold has ended
+            return place, refusal(code, operation.request, calls.user_path)
+    return None
 
 
 class Snapshot(Forgettable):
@@ -290,7 +298,15 @@ class Transaction(Forgettable):
             reply: MultiReply = await self._calls.write(OpCode.MULTI, request)
         except ReplyLost as lost:
             raise OutcomeUnknown("transaction", "") from lost
-        self._raise_error(reply)
+        if failed := first_failure(request, reply, self._calls):
+            place, error = failed
+            operation = request.operations[place]
+            path = self._user_path(getattr(operation.request, "path", ""))
+            error.add_note(
+                f"operation {place + 1} of {len(request.operations)}"
+                f" ({operation.opcode.name.lower()} {path}); nothing was done"
+            )
+            raise error
         answered = zip(self._operations, reply.results, strict=False)
         self.results = [self._result(r) for each, r in answered if not isinstance(each, Standing)]
         return self.results
@@ -307,19 +323,6 @@ class Transaction(Forgettable):
     ) -> None:
         if exc is None:
             await self.commit()
-
-    def _raise_error(self, reply: MultiReply) -> None:
-        for number, result in enumerate(reply.results):
-            code = result.reply.code if isinstance(result.reply, ErrorReply) else 0
-            if code not in (0, RuntimeInconsistency.code):
-                operation = self._operations[number]
-                path = self._user_path(getattr(operation.request, "path", ""))
-                error = failure(operation, code, self._calls)
-                error.add_note(
-                    f"operation {number + 1} of {len(self._operations)}"
-                    f" ({operation.opcode.name.lower()} {path}); nothing was done"
-                )
-                raise error
 
     def _result(self, result: MultiResult) -> str | Stat | None:
         reply: Any = result.reply

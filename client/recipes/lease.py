@@ -116,7 +116,11 @@ class Lease(BaseHold):
 
     @property
     def scope(self) -> trio.CancelScope:
-        """The body's cancel scope."""
+        """The body's cancel scope.
+
+        async with zk.lease("/leases/report", 60) as lease:
+            lease.scope.cancel()
+        """
         return self._scope
 
     def _deadline(self) -> float:

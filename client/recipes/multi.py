@@ -8,17 +8,11 @@ from typing import Any
 
 from coord.client.calls import OPEN_ACL, Calls
 from coord.client.session import Session
-from coord.client.transactions import failure
-from coord.wire.errors import RuntimeInconsistency, ZooKeeperError
+from coord.client.transactions import first_failure
+from coord.wire.errors import ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import CreateFlag, OpCode
-from coord.wire.requests import (
-    CheckRequest,
-    CreateRequest,
-    DeleteRequest,
-    ErrorReply,
-    SetDataRequest,
-)
+from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
 
 class MultiFailed(Exception):  # noqa: N818  (it says what happened to the multi)
@@ -64,10 +58,8 @@ async def commit(
     """Apply all writes or none. Raise MultiFailed if none, ReplyLost if the outcome is unknown."""
     request = MultiRequest(operations)
     reply: MultiReply = await calls.write(OpCode.MULTI, request, session)
-    for place, result in enumerate(reply.results):
-        code = result.reply.code if isinstance(result.reply, ErrorReply) else 0
-        if code not in (0, RuntimeInconsistency.code):
-            raise MultiFailed(place, failure(operations[place], code, calls))
+    if failed := first_failure(request, reply, calls):
+        raise MultiFailed(*failed)
     return reply.results
 
 
