@@ -140,7 +140,7 @@ class Away(ConnectionLoss):
             try:
                 data, _ = await zk.get("/settings")
             except Away:
-                data = b"{}".
+                data = b"{}"
     """
 
 
