@@ -1,4 +1,4 @@
-"""Asks every replica behind some addresses how it is; one name may stand for several of them."""
+"""Asks the replicas behind some addresses for their status. One name may have several replicas."""
 
 import ssl
 from collections.abc import Mapping, Sequence
@@ -15,13 +15,13 @@ from coord.status.diagnosis import members_of
 from coord.wire.address import Address
 
 ANSWERED_WITHIN_S: Final = 5.0
-"""All are asked at once; a replica that takes longer does not answer. Look-ups do not count."""
+"""The time limit for each replica. All are asked at once, and DNS look-ups do not count."""
 
 Row = dict[str, str]
 
 
 async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Row]:
-    """Return what each replica says of itself, or its `fault`, in the order of the addresses."""
+    """Return each replica's status, or a `fault`, in the order of the addresses."""
     places = [Address(*each) for each in addresses]
     found: dict[Address, list[Row]] = {}
 
@@ -40,13 +40,13 @@ async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | No
 def one_per_replica(
     name: Address, rows: Sequence[Row], members: Mapping[int, str], owners: Mapping[str, int]
 ) -> list[Row]:
-    """Return one row for each replica among those for the IP addresses of a name.
+    """Reduce the rows for a name's IP addresses to one row per replica.
 
-    members: the client address of each. owners: the member at each IP address and port.
+    `members` maps ids to client addresses. `owners` maps "IP:port" to ids.
     """
     replicas: dict[int, Row] = {}
     unknown = []
-    for row in sorted(rows, key=lambda row: "fault" in row):  # an answer counts before a fault
+    for row in sorted(rows, key=lambda row: "fault" in row):  # prefer an answer to a fault
         if "coord_replica" in row:
             replicas.setdefault(int(row["coord_replica"]), row)
         elif owner := owners.get(row["address"]):
@@ -55,13 +55,13 @@ def one_per_replica(
             unknown.append(row)
     found = [row for _replica, row in sorted(replicas.items())]
     if len(found) == 1 and "fault" not in found[0]:
-        unknown = []  # other addresses of one host, at which its replica does not listen
+        unknown = []  # the host has more addresses than its replica listens on
     found += unknown
     return [found[0] | {"address": str(name)}] if len(found) == 1 else found
 
 
 async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
-    """Return a row for each IP address of a name, of the family that its replicas listen at."""
+    """Return a row for each IP address of a name, in the family that its replicas listen on."""
     try:
         ips = await names.look_up(name.host)
     except (OSError, UnicodeError) as error:
@@ -79,7 +79,7 @@ async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
 
 
 async def _owners(members: Mapping[int, str]) -> dict[str, int]:
-    """Return the member at each IP address and port, as far as their names are known here."""
+    """Map "IP:port" to member id, for the members whose names resolve."""
     owners: dict[str, int] = {}
 
     async def look_up(member: int) -> None:
@@ -97,10 +97,10 @@ def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Row:
     try:
         row = monitor(name.host, name.port, tls, ip)
     except ConnectionResetError:
-        pass  # by one that speaks TLS there, or by a stranger
+        pass  # the server expects TLS, or is no replica
     except ssl.SSLError as error:
         return {"fault": f"no TLS connection: {reason_of(error, 'this client')}"}
-    except TimeoutError:  # with TLS its text is one of OpenSSL's
+    except TimeoutError:  # with TLS, the error's own text would be OpenSSL's
         return {"fault": f"no answer within {TIMEOUT_S:g} s"}
     except OSError as error:
         return {"fault": str(error.strerror or error)}

@@ -1,4 +1,4 @@
-"""`coord backup FILE`: a copy of the tree, once or for ever."""
+"""`coord backup`: take a backup, keep a followed backup, or check either."""
 
 import json
 import sys
@@ -50,9 +50,10 @@ class _Backup(click.Group):
 
 @click.group(cls=_Backup)
 def backup() -> None:
-    """Take a backup, or check one. `coord backup FILE` is short for `coord backup take FILE`.
+    """Take a backup, or check one.
 
-    `coord backup --follow FOLDER` goes on taking them, with all that is written in between.
+    `coord backup FILE` is short for `coord backup take FILE`, and `coord backup --follow FOLDER`
+    for `coord backup follow FOLDER`.
     """
 
 
@@ -65,13 +66,13 @@ def backup() -> None:
     help="Data folder of a stopped replica, instead of --hosts.",
 )
 def take(file: str, hosts: str, data: Path | None) -> None:
-    """Write all znodes to FILE, as they are at one moment, while clients go on; - for a pipe.
+    """Write a snapshot of all znodes to FILE (- for standard output) while clients keep working.
 
-    FILE has its name only when it is whole, and only you can read it: it has all data, and the
-    hashes of passwords in ACLs. Where the ensemble has a super user, be that one, by COORD_AUTH.
+    FILE appears only once it is complete. Only you can read it, because it holds all data and the
+    password hashes in ACLs. If the ensemble has a super user, log in as that user with COORD_AUTH.
 
-    Exit status: 0 when it is whole; 1 when it is refused, or cannot be written; 2 for what cannot
-    be used; 69 when no server answers.
+    Exit status: 0 done; 1 the server refuses, or FILE cannot be written; 2 an argument or the data
+    folder cannot be used; 69 no server answers.
     """
     with (
         explained(_ends(file, hosts)),
@@ -87,7 +88,6 @@ def take(file: str, hosts: str, data: Path | None) -> None:
 
 
 def _ends(file: str, hosts: str) -> Ends:
-    """Why a backup cannot be had, or written."""
     another = (
         "the server hands out no backups: it is another one, or an older coord, whose data folder"
         " --data reads while that replica is stopped"
@@ -136,13 +136,13 @@ def _ends(file: str, hosts: str) -> Ends:
 )
 @click.option("--hook", help="A command line that copies FOLDER elsewhere; runs every minute.")
 def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None) -> None:
-    """Keep backups in FOLDER, and all that is written in between, until it is ended.
+    """Keep backups in FOLDER, with every write between them, until stopped.
 
-    `coord restore FOLDER` then gives the state of any moment. May be killed, and started again, at
-    any time: it goes on where it was. Be the super user, by COORD_AUTH.
+    `coord restore FOLDER` can then restore any moment. You can kill this command at any time: at
+    its next start it resumes. Log in as the super user with COORD_AUTH.
 
-    Exit status: 1 when it is refused, or cannot write; 2 for what cannot be used; 69 when no server
-    answers.
+    Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
+    be used; 69 no server answers.
     """
     with explained(_ends(str(folder), hosts)):
         archive = ArchiveWriter(folder)
@@ -157,15 +157,16 @@ def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None
 @click.option("--json", "as_json", is_flag=True, help="Print what it holds as JSON.")
 @click.option("--rehearse", is_flag=True, help="Restore it, too, into a folder that is removed.")
 def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
-    """Read FILE to its end, and say whether it is whole and what it holds.
+    """Read all of FILE, and report whether it is intact and what it holds.
 
-    Of a folder that `coord backup --follow` keeps, say of which times it has every moment, and
-    name what is damaged or missing.
+    If FILE is a folder of `coord backup --follow`, list the periods that can be restored, and the
+    files that are damaged or missing.
 
-    --rehearse restores the newest state below TMPDIR or /var/tmp, opens it as a replica does, and
-    reads every znode. It asks no server. In a folder it notes the time, for the alert.
+    --rehearse also restores the newest state under TMPDIR or /var/tmp, opens it as a replica would,
+    and reads every znode. It needs no server. In a folder it records the time of the rehearsal,
+    which an alert watches.
 
-    Exit status 1 when it is not whole, or the rehearsal fails.
+    Exit status 1: the backup is damaged, or the rehearsal fails.
     """
     ends: Ends = {
         BackupError: (REFUSED, lambda error: f"{file} is no whole backup: {error}"),
@@ -219,7 +220,7 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
 
 
 def _tell_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
-    """Name all that is wrong with a folder; return whether it is whole all the same."""
+    """Report all damage in a folder. Return True if none of it costs data."""
     losses = {each.loss: each for each in stretches if each.loss is not None}
     for loss, stretch in losses.items():
         warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")

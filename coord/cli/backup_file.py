@@ -1,4 +1,4 @@
-"""How a backup gets into a file, and what is said of it."""
+"""Writes a backup to a file, and describes it."""
 
 import sys
 from collections.abc import Iterator
@@ -15,16 +15,15 @@ from coord.storage.environment import whole_file
 from coord.wire.errors import BadArguments
 
 ATTEMPTS: Final = 5
-"""So often it is begun when the replica that hands it out is lost."""
+"""A download starts again if its replica is lost, up to this many times in all."""
 STANDARD: Final = "-"
 
 
 @contextmanager
 def opened(file: str) -> Iterator[BinaryIO]:
-    """Open what a backup is written to, which has its name only when it is whole.
+    """Open the target of a backup. A regular file gets its name only once it is complete.
 
-    A device or a pipe is written to, and not replaced; nor is a link, which may lead to another
-    disk.
+    A device or a pipe is written in place. A symbolic link is kept: it may lead to another disk.
     """
     path = Path(file)
     if file == STANDARD:
@@ -39,13 +38,13 @@ def opened(file: str) -> Iterator[BinaryIO]:
 
 
 async def copied(config: ClientConfig, target: BinaryIO, advance: Advance) -> BackupSummary:
-    """Copy a backup from whichever server answers."""
+    """Connect, and download a backup."""
     async with connected(config) as zk:
         return await copy(zk, target, advance)
 
 
 async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
-    """Copy a backup; begin anew when the server that hands it out is lost."""
+    """Download a backup. Start again if the server that sends it is lost."""
     start = target.tell() if target.seekable() else -1
     for _ in range(ATTEMPTS - 1):
         try:
@@ -71,7 +70,7 @@ async def _copy_once(zk: Client, target: BinaryIO, advance: Advance) -> BackupSu
 
 
 def write(target: BinaryIO, pieces: Iterator[bytes], advance: Advance) -> BackupSummary:
-    """Write all pieces of a backup, and say what it holds."""
+    """Check and write all pieces of a backup."""
     reading = BackupReader()
     for piece in pieces:
         _take(reading, piece, target, advance)
@@ -79,7 +78,6 @@ def write(target: BinaryIO, pieces: Iterator[bytes], advance: Advance) -> Backup
 
 
 def _take(reading: BackupReader, piece: bytes, target: BinaryIO, advance: Advance) -> None:
-    """Check a piece, and write it."""
     reading.take(piece)
     target.write(piece)
     advance(reading.records, reading.summary.records)

@@ -1,4 +1,4 @@
-"""`coord config`: a folder of files and a subtree of znodes, brought into line either way."""
+"""`coord config`: synchronizes a folder of files and a subtree of znodes, in either direction."""
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -35,9 +35,9 @@ from coord.publishing.folder import read_folder, uncommitted
 from coord.publishing.subtree import LiveSubtree, read_subtree
 
 DIFFERS: Final = 1
-"""Exit status of `diff`, as of diff(1)."""
+"""The exit status of `diff`, as in diff(1)."""
 NAMED_MAX: Final = 10
-"""So many are named of a list that nobody has to approve."""
+"""Lists that need no approval are cut off after this many names."""
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
     (PublishError, UsageError, ValueError): (WRONG, lambda e: visible(with_reasons(str(e), e))),
@@ -71,8 +71,8 @@ check_option = click.option("--no-check", is_flag=True, help="Take *.json files 
 def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -> None:
     """Show what `coord config apply` would change at and below PATH.
 
-    Exit status: 0 when nothing; 1 when something; 2 when FOLDER or the znodes cannot be used; 69
-    when no server answers.
+    Exit status: 0 no difference; 1 a difference; 2 FOLDER or the znodes cannot be used; 69 no
+    server answers.
     """
     with explained(ENDS):
         plan = _shown_plan(folder, path, hosts, WRONG, deletes=delete, checks_json=not no_check)
@@ -90,10 +90,10 @@ def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -
 def apply(
     folder: Path, path: str, hosts: str, approved: str | None, acl: str | None, **flags: bool
 ) -> None:
-    """Write the files of FOLDER to the znodes at and below PATH; shows the difference, and asks.
+    """Write the files of FOLDER to the znodes at and below PATH, after showing the diff and asking.
 
-    Exit status: 0 when PATH is in line; 1 when you, or the servers, refuse, or somebody has changed
-    a znode meanwhile; 2 when FOLDER or PATH cannot be used; 69 when no server answers.
+    Exit status: 0 PATH matches FOLDER; 1 you or the servers refuse, or a znode has changed
+    meanwhile; 2 FOLDER or PATH cannot be used; 69 no server answers.
     """
     with explained(ENDS):
         named: Sequence[Acl] | None = parse_acl(acl) if acl else None
@@ -122,10 +122,10 @@ def apply(
 @dry_run_option
 @yes_option
 def fetch(folder: Path, path: str, hosts: str, **flags: bool) -> None:
-    """Write the znodes at and below PATH to the files of FOLDER; shows the difference, and asks.
+    """Write the znodes at and below PATH to the files of FOLDER, after showing the diff and asking.
 
-    Exit status: 0 when FOLDER is in line; 1 when you refuse, or uncommitted changes would be lost;
-    2 when FOLDER or PATH cannot be used; 69 when no server answers.
+    Exit status: 0 FOLDER matches PATH; 1 you refuse, or uncommitted changes would be lost; 2 FOLDER
+    or PATH cannot be used; 69 no server answers.
     """
     with explained(ENDS):
         refuse_odd_path(path)
@@ -178,7 +178,7 @@ def _shown_plan(
 def _show(
     changes: Sequence[tuple[str, Any, Any]], kept: Sequence[str], left_alone: Mapping[str, str]
 ) -> None:
-    """Print each change: a name, and both sides, which are None, bytes, or have `data`."""
+    """Print each (name, before, after). A side is None, bytes, or an object with `data`."""
     counts = dict.fromkeys(("create", "change", "delete"), 0)
     for name, before, after in changes:
         verb = "create" if before is None else "delete" if after is None else "change"

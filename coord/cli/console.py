@@ -1,6 +1,6 @@
-"""What commands say and how they end: progress, tables, times, exit statuses.
+"""What all commands share: exit statuses, error lines, progress bars, tables and options.
 
-Rich is imported only where something is to be drawn: `coord lock` must not wait for it.
+Rich is imported only to draw something, so that `coord lock` starts quickly.
 """
 
 import sys
@@ -17,29 +17,24 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 REFUSED: Final = 1
-"""Exit status when the servers refuse, as with NoAuth."""
 WRONG: Final = 2
-"""Exit status for what cannot be asked for, as a path without a slash."""
+"""Wrong usage, or an argument that cannot be used."""
 UNAVAILABLE: Final = 69
-"""Exit status when no server answers, or what was held was lost (EX_UNAVAILABLE)."""
+"""EX_UNAVAILABLE: no server answers, or a hold was lost."""
 NOT_YET: Final = 75
-"""Exit status for what may be done later, as while another holds the lock (EX_TEMPFAIL)."""
+"""EX_TEMPFAIL: a retry may succeed, as when another client holds the lock."""
 INTERRUPTED: Final = 130
-"""Exit status after a Ctrl-C that came before signals were taken."""
-
 TABLE_WIDTH: Final = 110
-"""Columns that tables need; a narrower terminal wraps them, nothing is cut."""
+"""The columns that tables need. A narrower terminal wraps them and cuts nothing."""
 SECONDS_MAX: Final = 1e12
-"""No longer time is of use to anybody."""
-
 Advance = Callable[[int, int], None]
-"""Is told how many of how many are done."""
+"""Takes the progress so far: done, total."""
 Ends = Mapping[type[Exception] | tuple[type[Exception], ...], tuple[int, Callable[[Any], str]]]
-"""What may go wrong -> the exit status and what is said of it. The first that fits counts."""
+"""Maps errors to an exit status and a message. The first match counts."""
 
 
 def with_reasons(sentence: str, error: BaseException) -> str:
-    """Return a sentence about a refusal, and behind it what the client can tell of its cause."""
+    """Append the error's reason and notes to a sentence."""
     told = (getattr(error, "reason", ""), *getattr(error, "__notes__", ()))
     return "; ".join(filter(None, (sentence, *told)))
 
@@ -50,14 +45,14 @@ def warn(sentence: str) -> None:
 
 
 def give_up(sentence: str, status: int) -> NoReturn:
-    """End with one line on standard error."""
+    """Exit with one line on standard error."""
     warn(sentence)
     sys.exit(status)
 
 
 @contextmanager
 def explained(ends: Ends) -> Iterator[None]:
-    """End with one line where something foreseen goes wrong, and in silence after a Ctrl-C."""
+    """Exit with one line after an expected error, and silently after Ctrl-C."""
     try:
         yield
     except KeyboardInterrupt:
@@ -71,7 +66,7 @@ def explained(ends: Ends) -> Iterator[None]:
 
 @contextmanager
 def progress(doing: str) -> Iterator[Advance]:
-    """Show a bar on standard error while something lasts, if that is a terminal."""
+    """Show a progress bar while the block runs, if standard error is a terminal."""
     from rich.console import Console
     from rich.progress import (
         BarColumn,
@@ -90,7 +85,7 @@ def progress(doing: str) -> Iterator[Advance]:
 
 
 def table_console() -> "Console":
-    """Return standard output for tables: what is printed there is text, and never markup."""
+    """Return a console for tables, which never takes text for markup."""
     from rich.console import Console
 
     console = Console(highlight=False, markup=False, emoji=False)
@@ -99,12 +94,12 @@ def table_console() -> "Console":
 
 
 def shown_time(time_ms: int) -> str:
-    """Return a time of day as people read it."""
+    """Format a time in UTC."""
     return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def in_epoch_ms(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
-    """Read an option's past time, in UTC unless it names a zone; return ms since 1970."""
+    """Parse an option's time, in UTC unless it names a zone. The time must be in the past."""
     if text is None:
         return None
     try:
@@ -121,7 +116,7 @@ def in_epoch_ms(_context: click.Context, _option: click.Parameter, text: str | N
 def in_seconds(
     unit: str,
 ) -> Callable[[click.Context, click.Parameter, str | None], float | None]:
-    """Return an option's callback that reads a time; a number alone is one of this unit."""
+    """Return a callback that parses an option's duration. A bare number has this unit."""
 
     def read(_context: click.Context, _option: click.Parameter, text: str | None) -> float | None:
         if text is None:

@@ -35,17 +35,16 @@ from coord.storage.scratch import scratch_folder
 from coord.wire.address import Address
 
 SERVES_WITHIN_S = 120.0
-"""After this the ensemble is given up: it takes a second, but half a minute on a busy machine."""
+"""A start takes 1 s, but up to 30 s on a busy machine."""
 ENDS_WITHIN_S = 5.0
-"""A replica that takes longer to end is killed."""
+"""A replica that takes longer to stop is killed."""
 PEER_PORT_OFFSET = 2888 - 2181
-"""Peer ports follow the client ports at ZooKeeper's usual distance."""
+"""ZooKeeper's usual distance between client port and peer port."""
 CONSOLE_PORT_OFFSET = 1000
-"""So do the admin addresses of `--console`."""
 _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 _PR_SET_PDEATHSIG = 1
 _ENDING = (signal.SIGINT, signal.SIGTERM)
-"""What ends the ensemble; `Hangups` makes a SIGTERM of a terminal that hangs up."""
+"""These stop the ensemble. `Hangups` turns a terminal's hang-up into SIGTERM."""
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -69,9 +68,9 @@ def dev(  # noqa: PLR0913 - one for each option
     command: tuple[str, ...],
     **log: str,
 ) -> None:
-    """Run an ensemble on loopback; with COMMAND, only as long as that runs.
+    """Run a local ensemble for development until Ctrl-C, or as long as COMMAND runs.
 
-    COMMAND finds the addresses in COORD_HOSTS; its exit status is this one's.
+    COMMAND finds the addresses in COORD_HOSTS. Its exit status becomes that of `coord dev`.
     """
     try:
         parse(quorums, range(1, replicas + 1))
@@ -100,7 +99,7 @@ def dev(  # noqa: PLR0913 - one for each option
                 print(_greeting(ensemble), flush=True)
                 with signals.raised():
                     ensemble.wait()
-                status = 1  # all replicas have ended by themselves
+                status = 1  # all replicas have exited by themselves
         except _EndedError as ended:
             status = 128 + ended.number if command else 0
         finally:
@@ -120,7 +119,7 @@ def _rules(quorums: str, *, ttl: bool) -> list[str]:
 
 
 class _EndedError(Exception):
-    """A signal asks for the end."""
+    """A signal asks the ensemble to stop."""
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
@@ -138,9 +137,9 @@ class _Ensemble:
         first: Address,
         log: Mapping[str, str],
     ) -> None:
-        """`first`: where the first replica takes clients. `log`: options of `coord serve`.
+        """`first` is replica 1's client address. `log` holds options for `coord serve`.
 
-        `rules`: what the ensemble is founded with, as lines of a configuration.
+        `rules` are the lines of the configuration that all replicas share.
         """
         self._options = [f"--{key.replace('_', '-')}={value}" for key, value in log.items()]
         self._folder = folder
@@ -151,12 +150,10 @@ class _Ensemble:
         self._peers = [Address(host, number) for number in _ports(port, replicas)]
         self._processes: list[subprocess.Popen[bytes]] = []
         self._guards = ExitStack()
-        """Without prctl each replica has a guardian, which ends it when this process is killed."""
+        """Without prctl, a guardian kills each replica if this process is killed."""
         self.hosts = ",".join(map(str, self._clients))
         self.environment = os.environ | {"PYTHONPATH": _python_path()}
-        """That of the replicas."""
         self.consoles: list[Address] = []
-        """The replicas' admin addresses; none: they have none."""
 
     def serve_consoles(self) -> None:
         """Give each replica that is started from now on an admin address."""
@@ -176,7 +173,7 @@ class _Ensemble:
             guard = None if _prctl else self._guards.enter_context(GuardianProcess())
             self._processes.append(
                 subprocess.Popen(
-                    # -P: the coord that is installed, not sources in the present folder.
+                    # -P: import the installed coord, not sources in the current folder.
                     [sys.executable, "-P", "-m", "coord", "serve", *self._options, str(path)],
                     env=self.environment,
                     start_new_session=True,
@@ -192,14 +189,14 @@ class _Ensemble:
                 time.sleep(0.05)
 
     def check(self) -> None:
-        """Give up when a replica has ended by itself; it has said why."""
+        """Exit if a replica has exited. The replica has printed its reason."""
         for place, process in enumerate(self._processes, 1):
             if process.poll() is not None:
                 self.stop()
                 _refuse(f"replica {place} ended with status {process.returncode}")
 
     def wait(self) -> None:
-        """Until a signal comes; a replica that ends is reported and left alone."""
+        """Report each replica that exits, without restarting it. Return when all have exited."""
         reported: set[int] = set()
         while len(reported) < len(self._processes):
             for place, process in enumerate(self._processes, 1):
@@ -209,7 +206,7 @@ class _Ensemble:
             time.sleep(0.2)
 
     def stop(self) -> None:
-        """End all replicas, at once when another signal comes; none is left behind."""
+        """Stop all replicas. Another signal kills them at once."""
         for number in _ENDING:
             signal.signal(number, self._kill)
         for process in self._processes:
@@ -225,7 +222,7 @@ class _Ensemble:
         self._guards.close()
 
     def rotate_logs(self) -> None:
-        """Let the replicas open their log anew: it is the file that this process writes to."""
+        """Make the replicas reopen their log, which is the file that this process writes to."""
         for process in self._processes:
             process.send_signal(unix.SIGHUP)
 
@@ -260,11 +257,11 @@ class _Ensemble:
 
 
 async def _run_beside(command: tuple[str, ...], hosts: str, signals: "_Signals") -> int:
-    """Run a command, which gets the signals that come; return its exit status."""
+    """Run a command and forward signals to it. Return its exit status."""
     with trio.open_signal_receiver(*taken_signals()) as arriving:
         with signals.raised():
-            pass  # one that came before there was a command ends the ensemble
-        with GuardianProcess() as guard:  # ends all of its group when this process is killed
+            pass  # a signal that came before the command stops the ensemble
+        with GuardianProcess() as guard:  # kills the command's group if this process is killed
             try:
                 child = start_child(
                     command, {"COORD_HOSTS": hosts}, prepare=lambda: guard.tell(os.getpid())
@@ -285,16 +282,15 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
 
 
 def _prepare_replica(guard: GuardianProcess | None) -> None:
-    """Let a replica, being started, end with this process, also when that is killed."""
-    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica takes it
+    """Run in a new replica's process: make it die with this one, even after SIGKILL."""
+    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica installs its handler
     if guard is not None:
         guard.tell(os.getpid())
-    elif _prctl is not None:  # at once, for whoever starts the ensemble again wants its ports
+    elif _prctl is not None:  # at once, because the next `coord dev` needs the ports
         _prctl(_PR_SET_PDEATHSIG, KILL)
 
 
 def _greeting(ensemble: _Ensemble) -> str:
-    """Say where the ensemble is, and what to try."""
     shown = "".join(f"Console: http://{place}/console\n" for place in ensemble.consoles[:1])
     program = "coord" if shutil.which("coord") else f"{sys.executable} -m coord"
     return (
@@ -313,7 +309,7 @@ def _refuse(sentence: str) -> NoReturn:
 
 
 def _python_path() -> str:
-    """Return where replicas find the coord that this process runs, before all else."""
+    """Return a PYTHONPATH that makes the replicas run the same coord as this process."""
     own = str(Path(coord.__file__).resolve().parents[1])
     inherited = os.environ.get("PYTHONPATH")
     return own if not inherited else os.pathsep.join((own, inherited))
@@ -324,7 +320,7 @@ def _ports(first: int, count: int) -> list[int]:
 
 
 def _fault(host: str, port: int) -> str:
-    """Why no replica can listen there; "" when one can."""
+    """Return why a replica cannot listen there, or ""."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -360,7 +356,7 @@ def _folder(data: Path | None, replicas: int) -> Iterator[Path]:
             kept = _replicas_kept(data)
         except OSError as error:
             _refuse(f"no folder for the data: {error}; name one with --data")
-        # Others than those that founded the ensemble would wait for its members for ever.
+        # With another number, the replicas would wait forever for the original members.
         if kept not in (0, replicas):
             _refuse(
                 f"{data} has the data of an ensemble of {kept}: start it with --replicas {kept}"
@@ -369,7 +365,7 @@ def _folder(data: Path | None, replicas: int) -> Iterator[Path]:
 
 
 def _replicas_kept(data: Path) -> int:
-    """Return how many replicas were started here last, if any left data: some may have lost it."""
+    """Return the number of replicas last started here, or 0 if none has data left."""
     file = data / "replica-1.toml"
     if not (file.is_file() and any(data.glob("replica-*/identity.json"))):
         return 0
@@ -377,16 +373,16 @@ def _replicas_kept(data: Path) -> int:
 
 
 class _Signals:
-    """SIGINT and SIGTERM: they end the ensemble instead of leaving it behind.
+    """Turns SIGINT and SIGTERM into an exception, so that no replica is left behind.
 
-    They are raised only where everything that was started is known, and only one at a time: several
-    may come at once, and the second must not break off what the first one began.
+    The exception is raised only where every started process is known. It is raised once: a second
+    signal must not interrupt the shutdown that the first one began.
     """
 
     def __init__(self) -> None:
         self._are_raised = False
         self._noted = 0
-        """The one that came last and was not raised; 0: none."""
+        """The last signal that was not raised yet, or 0."""
 
     def __enter__(self) -> "_Signals":
         self._before = {number: signal.signal(number, self._come) for number in _ENDING}
@@ -398,7 +394,7 @@ class _Signals:
 
     @contextmanager
     def raised(self) -> Iterator[None]:
-        """In this block a signal raises _EndedError, also one that came since the last block."""
+        """In this block a signal raises _EndedError, even if it came before the block."""
         self._are_raised = True
         try:
             if self._noted:

@@ -1,4 +1,4 @@
-"""`coord settings`, `coord leader move ID`, `coord quorum set`: what the ensemble has agreed on."""
+"""`coord settings`, `coord leader move` and `coord quorum set`."""
 
 import json
 from collections.abc import Iterator
@@ -39,10 +39,10 @@ def settings(  # noqa: PLR0913 - one for each option
     dry_run: bool,
     hosts: str,
 ) -> None:
-    """Show the settings that all replicas share, or change some.
+    """Show or change the settings that all replicas share.
 
-    Exit status: 0 when it is done; 1 when it is refused, and nothing was changed; 2 for wrong
-    usage; 69 when no server answers; 75 when another change is not over.
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress.
     """
     if super_password and super_digest is not None:
         raise click.UsageError("--super-password and --super-digest exclude each other")
@@ -99,7 +99,7 @@ TAKEN_OVER_WITHIN_S: Final = 10.0
 
 @click.group()
 def leader() -> None:
-    """Say who is to lead."""
+    """Choose the leader."""
 
 
 @leader.command()
@@ -108,8 +108,8 @@ def leader() -> None:
 def move(replica: int, dry_run: bool, hosts: str) -> None:  # noqa: FBT001 - click's way
     """Hand the leadership over to REPLICA.
 
-    Exit status: 0 when it leads; 1 when it is refused; 2 for wrong usage; 69 when no server
-    answers; 75 when another replica leads after all.
+    Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
+    became the leader.
     """
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -143,10 +143,10 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
 @click.argument("text")
 @change_options
 def set_command(text: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001 - click's way
-    """Give the ensemble the quorum system TEXT, while it serves.
+    """Change the ensemble's quorum system to TEXT while it serves.
 
-    Exit status: 0 when it is done; 1 when it is refused, and nothing was changed; 2 for wrong
-    usage; 69 when no server answers; 75 when another change is not over.
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress.
     """
 
     async def work(reconfig: ReconfigClient) -> None:

@@ -1,4 +1,4 @@
-"""`coord export FILE FOLDER`: a backup of ours as the data of a ZooKeeper server."""
+"""`coord export FILE FOLDER`: converts a backup into a ZooKeeper server's data."""
 
 from pathlib import Path
 from typing import BinaryIO
@@ -20,13 +20,13 @@ from coord.zookeeper.folder import VERSION
 @click.argument("file", type=click.File("rb"))
 @click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
 def export(file: BinaryIO, folder: Path) -> None:
-    """Make the backup in FILE the data of ZooKeeper servers: the dataDir FOLDER of a new one.
+    """Convert the backup in FILE into FOLDER, a dataDir for new ZooKeeper servers.
 
-    Give each server of the new ensemble a copy of FOLDER, then start them. It has all znodes but
-    ephemeral ones, with their data, Stats, ACLs, sequence numbers and times to live.
+    Give each server a copy of FOLDER, then start them. FOLDER holds all znodes except ephemeral
+    ones, with their data, Stats, ACLs, sequence numbers and times to live.
 
-    Exit status: 0 when all is there; 1 when FILE is no whole backup, or the disk fails: nothing is
-    left behind then; 2 when FOLDER has data already.
+    Exit status: 0 done; 1 FILE is damaged or the disk fails, and nothing is left behind; 2 FOLDER
+    already has data.
     """
     errors = data_errors(file.name, unusable=REFUSED, place=folder)
     with errors, new_folder(folder / VERSION) as inner:
@@ -47,7 +47,7 @@ def export(file: BinaryIO, folder: Path) -> None:
 
 
 def _digest_advice(algorithms: Algorithms) -> str:
-    """Say how ZooKeeper learns what its snapshot cannot hold."""
+    """A snapshot cannot hold the digest algorithm, so the user has to configure it."""
     hashed = f"Passwords are hashed with {' and '.join(algorithms)}"
     line = "DigestAuthenticationProvider.digestAlg="
     if len(algorithms) == 1:

@@ -1,4 +1,4 @@
-"""Tables of what is known about quorum systems, for people and as records for programs."""
+"""Prints the planner's figures as tables, and converts them to JSON records."""
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
@@ -17,11 +17,10 @@ from coord.quorums.planning import Analysis, Assumptions, Outlook
 from coord.quorums.text import Counting
 
 SETS_SHOWN = 4
-"""So many sets stand for all where there are more."""
 
 
 def record(analysis: Analysis) -> dict[str, Any]:
-    """Return all figures under their names; what is infinite is null."""
+    """Return all figures by name. Infinity becomes null."""
     figures = attrs.asdict(analysis)
     for side, of in (("election", analysis.election), ("replication", analysis.replication)):
         figures[side]["capacity"] = of.capacity
@@ -30,7 +29,7 @@ def record(analysis: Analysis) -> dict[str, Any]:
 
 
 def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assumptions) -> None:
-    """Print the two sides beside each other, then what concerns both."""
+    """Print election and replication side by side, then the figures for both."""
     table = Table(box=None)
     for heading in ("", "election", "replication"):
         table.add_column(heading)
@@ -64,7 +63,7 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
 
 
 def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) -> None:
-    """Print one line a system."""
+    """Print one row per quorum system."""
     is_measured = assumptions.delays is not None
     columns = _columns(is_measured=is_measured)
     table = Table(box=None)
@@ -81,7 +80,6 @@ def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) 
 
 
 def _columns(*, is_measured: bool) -> dict[str, Callable[[Analysis], str]]:
-    """Return what a plan says of each system, by its heading."""
     unit = "ms" if is_measured else "x"
     columns: dict[str, Callable[[Analysis], str]] = {
         "no\ncommit": lambda a: f"{a.replication.unavailable:.1e}",
@@ -104,7 +102,6 @@ def _columns(*, is_measured: bool) -> dict[str, Callable[[Analysis], str]]:
 
 
 def _print_notes(console: Console, *, is_measured: bool) -> None:
-    """Say what the columns of a plan are."""
     if not is_measured:
         console.print(
             "x: in mean delays of a reply, which are random; measure yours: --delays FILE"
@@ -126,7 +123,7 @@ def _print_notes(console: Console, *, is_measured: bool) -> None:
 
 
 def print_outlook(outlook: Outlook) -> None:
-    """Print what is possible, what is missing, and the next failures."""
+    """Print what still works, what is missing, and what each further failure would stop."""
     now = outlook.now
     console = table_console()
     rows = [
@@ -152,7 +149,7 @@ def print_outlook(outlook: Outlook) -> None:
 
 
 def examples(expression: Expression) -> str:
-    """A few minimal quorums, in words."""
+    """List the first few minimal quorums."""
     try:
         masks = list(islice(minimal_quorums(expression), SETS_SHOWN + 1))
     except TooManyQuorumsError:
@@ -162,7 +159,7 @@ def examples(expression: Expression) -> str:
 
 
 def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
-    """Say who may commit without the leader, when that pays, and what it risks."""
+    """Describe the fast path: its quorums, when it pays, and its risk."""
     fast, voters = system.replicates_fast, len(system.members)
     yield (
         f"legal fast quorums: any {analysis.fast} voters or more"
@@ -199,7 +196,7 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
 
 
 def _needs_every_word(voters: Sequence[int], fast: Expression) -> bool:
-    """Tell whether all but one may be too few to say what two fast quorums can have decided."""
+    """Return True if closing a window can need the answer of every voter."""
     try:
         return len(voters) > 1 and any(
             missing_triple(all_of([Single(other) for other in voters if other != voter]), fast)

@@ -1,4 +1,4 @@
-"""`coord backup --follow DIR`: backups, and the log of the ensemble as it grows."""
+"""`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it."""
 
 import time
 from collections.abc import Sequence
@@ -20,33 +20,29 @@ from coord.storage.rehearsal import rehearsed_s
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
-"""Between two looks for what was written: so much is lost with the ensemble at the most."""
+"""The pause between polls. If the ensemble is lost, so are at most this long's writes."""
 LOG_BYTES_MAX: Final = 1 << 30
-"""After so much of the log another backup is due at any rate: it bounds room, and a restore."""
+"""This much log forces another backup, which bounds disk use and the time of a restore."""
 GAPS_MELT_S: Final = 3600.0
-"""Between two gaps in the log: what was kept between them goes, and not the oldest backup."""
+"""If two gaps in the log are closer than this, the second backup replaces the first."""
 HOOK_EVERY_S: Final = 60.0
-"""Between two runs of what copies the folder elsewhere."""
 SCRUB_PAUSE_S: Final = 2.0, 60.0
-"""The least and the most between two looks for damage."""
+"""The shortest and the longest pause between two scrubs."""
 SCRUB_SHARE: Final = 0.02
-"""Between those bounds the looks take this share of the time."""
+"""Within those bounds, scrubs take this share of the time."""
 
 
 @attrs.frozen
 class Habits:
-    """What is done while an ensemble is followed."""
+    """The options `--every`, `--keep` and `--hook`."""
 
     every_s: float
-    """How often a backup is made."""
     keep: int
-    """How many backups there are, with the log since the oldest."""
     hook: str | None
-    """A command line that copies the folder elsewhere."""
 
 
 class Following:
-    """One ensemble, followed into a folder."""
+    """Keeps one followed backup up to date."""
 
     def __init__(self, zk: Client, archive: ArchiveWriter, habits: Habits) -> None:
         self._zk = zk
@@ -54,25 +50,23 @@ class Following:
         self._habits = habits
         self._copying = trio.Lock()
         self._is_elsewhere = False
-        """Whether the hook has seen all that is there."""
+        """Whether the hook has run since the folder last changed."""
         self._bridge = 0, 0.0
-        """The last backup that was made because entries were missing, and when; 0: none."""
+        """The number and time of the last backup that bridged a gap; number 0 if none did."""
         self._due_s = trio.current_time() + self._wait_s()
-        """When another backup is made."""
         self._rehearsed_s = rehearsed_s(archive.folder)
-        """What the replica is told for its metrics."""
+        """Sent to the replica for its metrics."""
         self._cut: list[Stretch] = []
-        """The stretches that damage has ended, until their entries are asked for again."""
+        """The stretches that end in damage and were not fetched again yet."""
 
     async def run(self) -> None:
-        """Go on until an error ends it."""
+        """Run until an error."""
         tasks = [self._follow, self._keep_backups, self._scrub]
         if self._habits.hook is not None:
             tasks.append(self._run_hook)
         await for_each(lambda task: task(), tasks)
 
     async def _follow(self) -> None:
-        """Add what is written, as soon as it is."""
         archive = self._archive
         if archive.loss is not None:
             warn(f"{archive.loss}. The ensemble is asked for what that has cost")
@@ -91,7 +85,7 @@ class Following:
                 await trio.sleep(POLL_S)
 
     async def _scrub(self) -> None:
-        """Look for damage while the ensemble still has the writes, and see that it is mended."""
+        """Find and repair damage while the ensemble still has the entries."""
         scrub, is_first = ArchiveScrub(self._archive.folder), True
         least_s, most_s = SCRUB_PAUSE_S
         while True:
@@ -99,14 +93,14 @@ class Following:
             found = await trio.to_thread.run_sync(scrub.look, begun_s, abandon_on_cancel=True)
             pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
             found = [each for each in found if not each.is_torn_end]
-            if found or is_first:  # only the entries tell of a lost log that had no receipt
+            if found or is_first:  # a lost log file without a receipt shows only in the entries
                 await self._mend(found)
             is_first = False
             self._rehearsed_s = rehearsed_s(self._archive.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
 
     async def _mend(self, found: list[Damage]) -> None:
-        """Replace damaged backups, and find out which entries are to be fetched again."""
+        """Replace damaged backups, and note which entries to fetch again."""
         archive = self._archive
         for damage in found:
             warn(str(damage))
@@ -124,7 +118,7 @@ class Following:
         self._cut = [each for each in stretches if each.loss is not None]
 
     async def _fetch_again(self) -> None:
-        """Go back to the oldest damage whose entries the ensemble still has."""
+        """Resume at the oldest damage whose entries the ensemble still has."""
         archive, cut, self._cut = self._archive, self._cut, []
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
@@ -134,12 +128,12 @@ class Following:
                 warn(f"{said} is fetched again")
                 archive.go_on_at(stretch.end)
                 return
-        # Only a backup shows that nothing is hidden in the damage, or leads past it.
+        # Only a new backup gets past the damage, or proves that the damage hides no write.
         if archive.newest is not None and cut[-1].end.index >= archive.newest.position.index:
             await self._back_up()
 
     async def _entries_behind(self, stretch: Stretch) -> Sequence[bytes] | None:
-        """Return the first entries that follow a stretch; None: the ensemble has them no more."""
+        """Return the first entries after a stretch, or None if the ensemble has trimmed them."""
         newest = self._archive.newest
         if newest is None or newest.summary.ensemble != stretch.since.summary.ensemble:
             return None
@@ -149,10 +143,10 @@ class Following:
             return None
 
     async def _bridge_gap(self) -> None:
-        """Go on with another backup where entries are missing.
+        """Take a backup to get past entries that the ensemble no longer has.
 
-        While others write faster than this one reads, they are missing again and again. Then each
-        such backup takes the place of the one before, or soon there would be none from before.
+        While clients write faster than this command reads, gaps keep coming. Each such backup then
+        replaces the previous one. Otherwise they would soon push out all older backups.
         """
         (last, made_s), known = self._bridge, self._archive.newest
         is_again = trio.current_time() - made_s < GAPS_MELT_S and self._archive.is_in_place()
@@ -162,35 +156,34 @@ class Following:
             self._bridge = self._archive.newest.number, trio.current_time()
 
     def _wait_s(self) -> float:
-        """How long the newest backup will do yet, by times of day.
+        """Return the time until the next backup is due, by the wall clock.
 
-        Asked at the start alone: the clocks of two hosts differ, and jump, and with each backup the
-        oldest one goes.
+        Only the start uses the wall clock: clocks of two hosts differ and jump, and each needless
+        backup pushes out the oldest one.
         """
         newest, every_s = self._archive.newest, self._habits.every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
         return every_s - min(max(0, age_s), every_s)
 
     async def _keep_backups(self) -> None:
-        """Make a backup whenever one is due."""
         archive = self._archive
         while True:
             await trio.sleep(POLL_S)
             if archive.newest is None:
-                continue  # the first one is on its way
+                continue  # `_follow` is taking the first one
             if trio.current_time() > self._due_s or archive.log_bytes > LOG_BYTES_MAX:
                 await self._back_up()
 
     async def _back_up(self, instead_of: int = 0, spoiled: Sequence[Damage] = ()) -> None:
         async with self._copying:
             before = self._archive.newest
-            await self._zk.sync("/")  # so that the backup has all entries that came before
+            await self._zk.sync("/")  # so that the backup holds all entries fetched so far
             with self._archive.backup() as file:
                 summary = await copy(self._zk, file, lambda _done, _all: None)
-            # Of an ensemble that is no more, what was written last is wanted most.
+            # If the ensemble was replaced, keep the old one's last writes: they matter most.
             if instead_of and before and before.summary.ensemble == summary.ensemble:
                 self._archive.drop(instead_of)
-            for damage in spoiled:  # or they would count among those that are kept
+            for damage in spoiled:  # otherwise they would count towards --keep
                 self._archive.set_aside(damage)
             self._archive.keep(self._habits.keep)
             self._due_s = trio.current_time() + self._habits.every_s
@@ -198,7 +191,6 @@ class Following:
         print(f"{self._archive.folder}: {described(summary)}", flush=True)
 
     async def _run_hook(self) -> None:
-        """Run the hook whenever there is something new."""
         hook = self._habits.hook
         assert hook is not None, "there is one"
         while True:
@@ -214,6 +206,6 @@ class Following:
 
 
 async def followed(config: ClientConfig, archive: ArchiveWriter, habits: Habits) -> None:
-    """Follow an ensemble until an error ends it."""
+    """Connect, and follow the ensemble until an error."""
     async with connected(config) as zk:
         await Following(zk, archive, habits).run()

@@ -1,10 +1,9 @@
-"""A command that runs on Unix, in a process group.
+"""Runs a child command on Unix, in its own process group.
 
-The command that is run has its own process group, so that a signal reaches all it has started, and,
-where this one was started from a terminal, the terminal: then Ctrl-C reaches the child, and only
-it, and it may read what is typed. Ctrl-Z stops the child, and then this command, as the shell
-expects. In a pipeline, and behind a script, others may want the terminal, as a pager does: there
-the child gets it when it asks for it.
+A signal to the group reaches everything that the child has started. If this process runs in a
+terminal, the child gets the foreground: it can read input, and Ctrl-C reaches only the child.
+Ctrl-Z stops the child and then this process, as the shell expects. In a pipeline or a script,
+another program such as a pager may need the terminal. There the child gets it only on demand.
 """
 
 import os
@@ -21,7 +20,7 @@ assert sys.platform != "win32"
 
 
 class Terminal:
-    """The terminal that this process was started from, while the child has it."""
+    """This process's controlling terminal, if it has one."""
 
     def __init__(self) -> None:
         self._fd = -1
@@ -30,33 +29,33 @@ class Terminal:
 
     @property
     def foreground(self) -> int:
-        """The process group in the foreground there; 0 when there is no terminal."""
+        """The foreground process group, or 0 without a terminal."""
         with suppress(OSError):
             return os.tcgetpgrp(self._fd) if self._fd >= 0 else 0
         return 0
 
     @property
     def is_ours(self) -> bool:
-        """Whether this process is in the foreground there."""
+        """Whether this process is in the foreground."""
         return self.foreground == os.getpgrp()
 
     def give(self, group: int) -> None:
         """Put a process group into the foreground."""
-        # Whoever does this from the background would be stopped by SIGTTOU.
+        # From the background, this call would be stopped by SIGTTOU.
         before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         with suppress(OSError):
             os.tcsetpgrp(self._fd, group)
         signal.signal(signal.SIGTTOU, before)
 
     def close(self) -> None:
-        """Let go of it."""
+        """Close the descriptor."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
 
 class GroupChild:
-    """A command that runs; a context that gives the terminal back at its end."""
+    """A running child. As a context manager, it takes the terminal back at the end."""
 
     def __init__(
         self,
@@ -65,10 +64,10 @@ class GroupChild:
         stdin: IO[bytes] | None = None,
         prepare: Callable[[], object] | None = None,
     ) -> None:
-        """Start it. Raises OSError when it cannot be started.
+        """Start the child. Raises OSError.
 
-        `environment` is added to this process's own. `stdin` replaces its standard input; such a
-        child does not get the terminal. `prepare` is called in the child before the command runs.
+        `environment` is added to this process's own. A child that is given `stdin` does not get the
+        terminal. `prepare` runs in the child before the command.
         """
         self._terminal = Terminal()
         self._may_read = stdin is None
@@ -86,10 +85,9 @@ class GroupChild:
             self._terminal.close()
             raise
         self.group: int = self._process.pid
-        """Its process group."""
         if self._has_terminal:
             self._terminal.give(self.group)
-            self.signal(signal.SIGCONT)  # it may have looked at the terminal before it had it
+            self.signal(signal.SIGCONT)  # it may have been stopped for using the terminal too early
 
     def __enter__(self) -> Self:
         return self
@@ -101,13 +99,13 @@ class GroupChild:
 
     @property
     def status(self) -> int | None:
-        """The exit status, 128 + n when signal n ended it; None while it runs."""
+        """The exit status, or 128 + n after signal n; None while the child runs."""
         code = self._process.poll()
         return code if code is None or code >= 0 else 128 - code
 
     @property
     def has_left_some(self) -> bool:
-        """Whether something of its group runs, the child itself or what it started."""
+        """Whether any process of the group still runs."""
         if self.status is None:
             return True
         try:
@@ -115,16 +113,16 @@ class GroupChild:
         except ProcessLookupError:
             return False
         except PermissionError:
-            pass  # it runs as somebody else, as behind sudo
+            pass  # it runs as another user, as under sudo
         return True
 
     def signal(self, number: int) -> None:
-        """Send a signal to all of its group; nothing happens when all has ended."""
+        """Send a signal to the group, if any of it is left."""
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self.group, number)
 
     async def wait(self) -> int:
-        """Return the exit status once it has ended."""
+        """Wait for the child, and return its exit status."""
         with trio.open_signal_receiver(signal.SIGCHLD, signal.SIGCONT) as arriving:
             while (status := self.status) is None:
                 if number := self._stopped_by():
@@ -134,17 +132,17 @@ class GroupChild:
         return status
 
     def _stopped_by(self) -> int:
-        """Return which signal has stopped it since the last call; 0: none."""
+        """Return the signal that has stopped the child since the last call, or 0."""
         with suppress(ChildProcessError):
             pid, status = os.waitpid(self.group, os.WUNTRACED | os.WNOHANG)  # macOS has no waitid
             if pid and os.WIFSTOPPED(status):
                 return os.WSTOPSIG(status)
-            if pid:  # it has ended just now, and only this call is told how
+            if pid:  # the child has just exited, and only this call gets its status
                 self._process.returncode = os.waitstatus_to_exitcode(status)
         return 0
 
     def _stop(self, number: int) -> None:
-        """Stand still with the child, as if the terminal had told both; go on when told to."""
+        """Stop together with the child, as if the terminal had signalled both."""
         if self._has_terminal:
             self._terminal.give(os.getpgrp())
             os.killpg(os.getpgrp(), signal.SIGTSTP)
@@ -153,11 +151,11 @@ class GroupChild:
             self._wants_terminal = True
             if self._terminal.is_ours:
                 self._go_on()
-            else:  # in the background: the shell says so, and lets both go on with `fg`
+            else:  # in the background: the shell reports the stop, and `fg` resumes both
                 os.killpg(os.getpgrp(), number)
 
     def _go_on(self) -> None:
-        """Let the child go on, in the foreground if this process was put there."""
+        """Resume the child, in the foreground if the shell put this process there."""
         here = self._terminal.foreground in (os.getpgrp(), self.group)
         self._has_terminal = self._wants_terminal and here
         if self._has_terminal:

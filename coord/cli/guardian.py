@@ -1,20 +1,18 @@
-"""The guardian of a held command: a process that ends it in time whatever becomes of the holder.
+"""The guardian: a process that kills the command of `coord lock` before the lock can be lost.
 
-It is a process of its own so that the promise of `coord lock` stands even where `coord lock` itself
-is stopped, hangs, or is killed: then no new deadline comes, or the pipe closes. It imports the
-standard library only and starts in a few milliseconds (`python -I -S guardian.py SECONDS`).
+It is a separate process so that it works even if `coord lock` is stopped, hangs or is killed: then
+no new deadline comes, or the pipe closes. It imports only the standard library, and starts in a few
+milliseconds (`python -I -S guardian.py GRACE_SECONDS`). On Windows, `coord.cli.jobs` runs it.
 
-On standard input it reads lines: first the process group, then deadlines, in seconds of the clock
-below, each of which replaces the one before; `end` and a deadline when the holder wants the group
-to end; `done` when it has. The rules:
+It reads lines from standard input: first the process group, then deadlines by `clock`. Each
+deadline replaces the previous one. `end DEADLINE` asks it to end the group; `done` dismisses it.
 
-1. SIGTERM goes to the group SECONDS before the deadline, SIGKILL `KILL_SHARE` of that before it:
-   nothing of the group runs at the deadline.
-2. Once SIGTERM was sent nothing takes it back; a deadline that comes later can only be nearer.
-3. The end of its input, without `done`, is a deadline that has passed.
+1. The group gets SIGTERM one grace period before the deadline, and SIGKILL when `KILL_SHARE` of
+   that period is left. So nothing of the group runs at the deadline.
+2. After SIGTERM, the deadline can only move nearer.
+3. If the input ends without `done`, the group is killed at once.
 
-Its exit status is 1 when it had to end the group without being asked to, else 0.
-On Windows `coord.cli.jobs` runs it.
+The exit status is 1 if the guardian had to end the group without being asked to, else 0.
 """
 
 import os
@@ -29,15 +27,15 @@ KILL = 9
 """SIGKILL, which has no name on Windows."""
 
 KILL_SHARE = 0.2
-"""Share of the grace that is left at SIGKILL, for the kernel to carry it out."""
+"""This share of the grace period is left for the kernel to carry out SIGKILL."""
 
 LOOK_S = 1.0
-"""How often to look at the clock, in seconds: it runs on while the machine sleeps."""
+"""The longest wait between readings of the clock, which runs on while the machine sleeps."""
 
 
 def clock() -> float:
-    """Return the seconds since boot, those asleep included; all processes have the same."""
-    # On macOS CLOCK_MONOTONIC runs on in sleep, and `time.monotonic` does not. On Windows it does.
+    """Return the seconds since boot, including sleep. All processes share this clock."""
+    # `time.monotonic` counts sleep on Windows, but not on macOS, where CLOCK_MONOTONIC does.
     which = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     if which is not None and hasattr(time, "clock_gettime"):
         return float(time.clock_gettime(which))
@@ -45,27 +43,23 @@ def clock() -> float:
 
 
 class Guardian:
-    """What it knows: whom it ends, and when."""
+    """Decides when to signal the group."""
 
     def __init__(self, grace_s: float, send: Callable[[int, int], None]) -> None:
         self.grace_s = grace_s
-        """Seconds between SIGTERM and the deadline."""
         self._send = send
         self.group = 0
-        """The process group; 0 before it was told."""
         self.deadline = float("inf")
-        """When nothing of the group may run any longer."""
         self.has_asked = False
         """Whether SIGTERM was sent."""
         self.was_told = False
-        """Whether the holder wanted that."""
+        """Whether the holder had sent `end` before that."""
         self.is_over = False
-        """Whether there is nothing more to do."""
 
     def watch(self, take: Callable[[float], bytes | None]) -> int:
-        """Watch until the group has ended or had to be ended; return the exit status.
+        """Run until the group is killed or the holder is done. Return the exit status.
 
-        `take` waits for input, so many seconds at most; None: nothing has come.
+        `take(seconds)` waits for input, and returns None if none came in that time.
         """
         rest = b""
         while not self.is_over:
@@ -80,7 +74,7 @@ class Guardian:
         return 1 if self.has_asked and not self.was_told else 0
 
     def read(self, line: bytes) -> None:
-        """Take what the holder says."""
+        """Handle one line from the holder."""
         if line == b"done":
             self.is_over = True
         elif not self.group:
@@ -92,7 +86,7 @@ class Guardian:
             self.deadline = min(self.deadline, deadline) if self.has_asked else deadline
 
     def act(self, now: float) -> float:
-        """Do what is due; return the seconds until the next thing is."""
+        """Send the signal that is due. Return the seconds until the next one."""
         kill_at = self.deadline - self.grace_s * KILL_SHARE
         if now >= kill_at:
             self.kill()
@@ -101,7 +95,7 @@ class Guardian:
         return max(0.0, (kill_at if self.has_asked else self.deadline - self.grace_s) - now)
 
     def kill(self) -> None:
-        """End the group at once."""
+        """Kill the group."""
         self.has_asked = self.is_over = True
         self._signal(KILL)
 
@@ -110,7 +104,7 @@ class Guardian:
             self.has_asked = True
             self._signal(signal.SIGTERM)
             if hasattr(signal, "SIGCONT"):
-                self._signal(signal.SIGCONT)  # what stands still cannot end
+                self._signal(signal.SIGCONT)  # a stopped process cannot exit
 
     def _signal(self, number: int) -> None:
         if self.group:
@@ -123,5 +117,5 @@ def _take(seconds: float) -> bytes | None:
 
 
 if sys.platform != "win32" and __name__ == "__main__":
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # logrotate's, to every process of a service
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # logrotate signals every process of a service
     sys.exit(Guardian(float(sys.argv[1]), os.killpg).watch(_take))

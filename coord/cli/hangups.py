@@ -1,14 +1,12 @@
-"""SIGHUP to a command that runs for long: either its terminal has hung up, or its log was rotated.
+"""Tells the two meanings of SIGHUP apart: the terminal has hung up, or the log was rotated.
 
-Rules
+1. SIGHUP ends the command only if the command was started from a terminal without `nohup`, and that
+   terminal closes at the same moment. A shell that is left by `exit` sends no signal. Its jobs then
+   run on as services, and a later SIGHUP is logrotate's.
+2. After any other SIGHUP, standard output and error are reopened under the file names that they had
+   at the start. A thread does that, so that a replica never waits for its log's disk.
 
-1. The signal ends the command only if a terminal has started the command without `nohup`, and that
-   terminal goes at the same moment. A shell that was left by `exit` sends no signal. Its jobs are
-   services from then on, and a later SIGHUP is logrotate's.
-2. After any other SIGHUP, standard output and error go to the files that now have the names which
-   theirs had at the start. A thread opens them: no replica waits for the disk of its log.
-
-This module imports nothing that takes long, so that it takes the signal early in a start.
+This module imports nothing slow, so that the handler is installed early.
 """
 
 import errno
@@ -28,23 +26,22 @@ from coord import unix
 
 LOG = logging.getLogger(__name__)
 SAME_MOMENT_S: Final = 0.5
-"""A shell passes the signal on just before it ends, and `sudo` may do so just after."""
+"""A shell forwards the signal just before it exits, and `sudo` may do so just after."""
 _STREAMS: Final = (1, 2)
 
 
 class Hangups:
-    """A context in which SIGHUP follows the rules; a terminal that hangs up acts as SIGTERM."""
+    """Handles SIGHUP by the module's rules. A hang-up becomes SIGTERM."""
 
     def __init__(self) -> None:
         self._before = signal.getsignal(unix.SIGHUP)
         self._logs = {each: name for each in _STREAMS if (name := _file_name(each))}
         self._is_bound = self._before != signal.SIG_IGN and _has_terminal()
         self._session = _session_leader() if self._is_bound else None
-        """None, though it is bound: the system does not tell of the end, so the thread looks."""
+        """If the system has no such descriptor, the thread polls the terminal instead."""
         self._came_s = -math.inf
-        """When the last signal came."""
         self._left_s = math.inf
-        """When the leader of the terminal's session ended: the shell, as a rule."""
+        """When the session's leader, usually the shell, exited."""
         self._is_ending = False
         self._pass_on: Callable[[], None] = lambda: None
         self._woken, self._wake = os.pipe()
@@ -60,31 +57,31 @@ class Hangups:
         os.close(self._wake)
 
     def keep_nohup(self) -> None:
-        """Ignore the signal again after `nohup`, so that child processes inherit that."""
+        """Under `nohup`, ignore the signal again, so that child processes inherit that."""
         if self._before == signal.SIG_IGN:
             signal.signal(unix.SIGHUP, signal.SIG_IGN)
 
     def pass_on(self, reload: Callable[[], None]) -> None:
-        """Call this, in another thread, after each SIGHUP that comes from no terminal."""
+        """Call `reload`, in another thread, after each SIGHUP that is not a hang-up."""
         self._pass_on = reload
 
     def take(self) -> bool:
-        """Take a SIGHUP: return True if the terminal has hung up, else open the logs anew."""
+        """Handle a SIGHUP. Return True if the terminal has hung up; otherwise reopen the logs."""
         self._came_s = time.monotonic()
         if self._is_bound and self._came_s < self._left_s + SAME_MOMENT_S and not _has_terminal():
             return True
-        with suppress(BlockingIOError):  # the thread has enough to wake for
+        with suppress(BlockingIOError):  # the pipe is full, so the thread will wake anyway
             os.write(self._wake, b".")
         return False
 
     def _come(self, _number: int, _frame: object) -> None:
-        # Both the shell and the kernel send one, and a second SIGTERM would cut a hand-over short.
+        # Shell and kernel each send SIGHUP, and a second SIGTERM would cut a hand-over short.
         if self.take() and not self._is_ending:
             self._is_ending = True
             signal.raise_signal(signal.SIGTERM)
 
     def _wait(self) -> None:
-        """Open the logs after each signal, and note when the shell ends."""
+        """Reopen the logs after each signal, and note when the shell exits."""
         watched = [each for each in (self._woken, self._session) if each is not None]
         look_s = SAME_MOMENT_S / 2 if self._is_bound and self._session is None else None
         while True:
@@ -93,7 +90,7 @@ class Hangups:
                 watched, look_s = [self._woken], None
                 self._left_s = time.monotonic()
                 if self._left_s < self._came_s + SAME_MOMENT_S:
-                    os.kill(os.getpid(), unix.SIGHUP)  # that one was the shell's last word
+                    os.kill(os.getpid(), unix.SIGHUP)  # the last signal was a hang-up after all
             elif not ready:
                 continue
             elif os.read(self._woken, 4096):
@@ -120,16 +117,16 @@ class Hangups:
 
 
 def _has_terminal() -> bool:
-    """Whether this process has a controlling terminal; a hang-up takes that away."""
+    """Whether this process has a controlling terminal. A hang-up removes it."""
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | unix.O_NONBLOCK))
     except OSError as error:
-        return error.errno in (errno.EMFILE, errno.ENFILE)  # that says nothing of a terminal
+        return error.errno in (errno.EMFILE, errno.ENFILE)  # out of descriptors: cannot tell
     return True
 
 
 def _session_leader() -> int | None:
-    """Return a descriptor that is readable once the session's leader has ended; Linux 5.3."""
+    """Return a descriptor that becomes readable when the session's leader exits (Linux 5.3)."""
     with suppress(OSError):
         if hasattr(os, "pidfd_open"):
             return int(os.pidfd_open(unix.getsid(0)))
@@ -137,7 +134,7 @@ def _session_leader() -> int | None:
 
 
 def _file_name(descriptor: int) -> str:
-    """Return the name of the regular file that a descriptor leads to; "" for anything else."""
+    """Return the name of the descriptor's file, or "" if that is no regular file."""
     with suppress(OSError):
         found = os.fstat(descriptor)
         if stat.S_ISREG(found.st_mode) and found.st_nlink:
@@ -149,11 +146,11 @@ def _file_name(descriptor: int) -> str:
 
 
 def _open_anew(descriptor: int, name: str) -> None:
-    """Let a descriptor append to the file of this name; a new one is as private as the old one."""
+    """Make a descriptor append to the named file. A new file gets the old file's mode."""
     old = os.fstat(descriptor)
     with suppress(FileNotFoundError):
         if os.path.samestat(old, os.stat(name)):
-            return  # perhaps only whoever started this process may open it
+            return  # not rotated; and this process may lack the permission to open it
     new = os.open(name, os.O_WRONLY | os.O_APPEND | os.O_CREAT, stat.S_IMODE(old.st_mode))
     os.dup2(new, descriptor)
     os.close(new)

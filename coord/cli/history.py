@@ -1,4 +1,4 @@
-"""`coord history PATH --from FOLDER`: the versions of a znode, and the way back to one."""
+"""`coord history`: lists the versions of a znode, or reverts to one."""
 
 import json
 import sys
@@ -44,7 +44,7 @@ ENDS: Final[Ends] = {
 
 
 def _bound(context: click.Context, option: click.Parameter, text: str | None) -> WantedState:
-    """Read a time, or else a zxid."""
+    """Parse a time or a zxid."""
     try:
         return WantedState(time_ms=in_epoch_ms(context, option, text))
     except click.BadParameter:
@@ -86,10 +86,10 @@ class _History(click.Group):
 
 @click.group(cls=_History)
 def history() -> None:
-    """Show what a znode held before and who changed it, or bring a version back.
+    """Show what a znode held before and who changed it, or revert to an earlier version.
 
-    Reads the folder of `coord backup --follow`, which may be running. `coord history PATH --from
-    FOLDER` is short for `coord history list PATH --from FOLDER`.
+    It reads the folder of `coord backup --follow`, which may keep running. `coord history PATH
+    --from FOLDER` is short for `coord history list PATH --from FOLDER`.
     """
 
 
@@ -107,10 +107,9 @@ def history() -> None:
 def list_(
     version: Any, audit: Sequence[Path], *, recursive: bool, as_json: bool, **source: Any
 ) -> None:
-    """Show each version of PATH, the oldest first: when, by whom, and the difference.
+    """Show each version of PATH, oldest first, with its time, author and diff.
 
-    Exit status: 0 when it is shown; 1 when the folder has no such znode or version; 2 when the
-    folder cannot be used.
+    Exit status: 0 done; 1 the folder has no such znode or version; 2 the folder cannot be used.
     """
     with explained(ENDS):
         plain = _read(is_recursive=recursive, **source)
@@ -147,14 +146,13 @@ def list_(
 def revert(
     to: Any, if_version: int | None, hosts: str, *, dry_run: bool, yes: bool, **source: Any
 ) -> None:
-    """Write an earlier version of PATH back, as a new version; shows the difference, and asks.
+    """Write an earlier version of PATH as its new version, after showing the diff and asking.
 
-    It writes only if the znode is as the folder has seen it last, and stays so while you decide.
-    PATH is the full path: a chroot in --hosts does not count.
+    It writes only if the znode has not changed since the last write in the folder. PATH is the full
+    path: a chroot in --hosts is ignored.
 
-    Exit status: 0 when the znode has that data; 1 when there is no such version, somebody has
-    changed the znode meanwhile, or you or the servers refuse; 2 when the folder cannot be used; 69
-    when no server answers.
+    Exit status: 0 the znode has that data; 1 there is no such version, the znode has changed
+    meanwhile, or you or the servers refuse; 2 the folder cannot be used; 69 no server answers.
     """
     with explained(ENDS):
         settings = client_config(hosts)
@@ -198,7 +196,7 @@ async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
 
 
 def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | None) -> None:
-    """End the command if the znode is not as the history, or the user, says."""
+    """Exit unless the znode matches --if-version or, without that option, the history."""
     version, last = live and live.stat.version, past.latest
     if if_version is not None:
         if version != if_version:
@@ -213,7 +211,7 @@ def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | 
 
 
 def _last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> Any:
-    """Return the ACL for a znode that is created again: the one that it had last."""
+    """Return the ACL that a deleted znode had last."""
     changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
     return (next((each.after or each.before for each in changes), None) or wanted).acl
 

@@ -1,8 +1,7 @@
-"""What `coord lock` and `coord elect` do: run a command while something is held.
+"""Runs a command during a hold, for `coord lock` and `coord elect`.
 
-A guardian (`coord.cli.guardian`) ends the command before the deadline until which the servers have
-proved that it is held. The exit status is the command's own, except where it says what became of
-the hold.
+The servers confirm the hold up to a deadline, and `coord.cli.guardian` ends the command before that
+deadline. The exit status is the command's own, unless the hold was refused or lost.
 """
 
 import subprocess
@@ -24,14 +23,12 @@ from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
 from coord.frozen import frozen
 
 GRACE_SHARE: Final = 0.1
-"""Share of the session timeout that a command gets between SIGTERM and the deadline."""
+"""The time between SIGTERM and the deadline, as a share of the session timeout."""
 
 TELL_SHARE: Final = 0.05
-"""Share of the session timeout after which the guardian is told of a later deadline."""
+"""The time between two deadlines sent to the guardian, as a share of the session timeout."""
 
 LEFT_POLL_S: Final = 0.01
-"""How often to look whether what the command left behind has ended."""
-
 _GUARDIAN_OF_JOBS: Final = (
     f"import sys; sys.path.append({str(Path(guardian.__file__).parents[2])!r});"
     " from coord.cli.jobs import guard; guard()"
@@ -40,30 +37,24 @@ _GUARDIAN_OF_JOBS: Final = (
 
 @frozen
 class Wanted:
-    """What is to be held, and what is to run meanwhile."""
+    """The arguments of `coord lock` or `coord elect`."""
 
     what: Literal["lock", "lead"]
-    """The method of `Client` that takes it."""
+    """The method of `Client` that takes the hold."""
     prefix: str
-    """Of the variables that tell the command what is held: "COORD_LOCK"."""
+    """The prefix of the command's environment variables, such as "COORD_LOCK"."""
     hosts: str
-    """The servers."""
     path: str
-    """What is contended for."""
     command: Sequence[str]
-    """What runs."""
     data: str
-    """What others see of the holder."""
     layout: LayoutName
-    """With whose contenders it contends."""
     wait: bool
-    """Whether to wait while another holds it."""
     session_timeout: float | None
-    """In seconds, as asked of the servers; None: as the environment says."""
+    """In seconds; None leaves it to the environment."""
 
 
 class GuardianProcess:
-    """The guardian's process, as this one sees it; a context in which it lives."""
+    """Starts a guardian and talks to it. As a context manager, it dismisses the guardian."""
 
     def __init__(self, grace_s: float = 0.0) -> None:
         program = [guardian.__file__] if unix.IS_HERE else ["-c", _GUARDIAN_OF_JOBS]
@@ -83,7 +74,7 @@ class GuardianProcess:
         self.finish()
 
     def tell(self, what: object) -> bool:
-        """Give it a line; False when it does not live."""
+        """Send a line. Return False if the guardian is dead."""
         try:
             self._input.write(f"{what}\n".encode())
             self._input.flush()
@@ -92,7 +83,7 @@ class GuardianProcess:
         return True
 
     def finish(self) -> str | None:
-        """End it; return why the command could not go on, in words, None when it could."""
+        """Dismiss the guardian. Return why the command had to be ended, or None."""
         self.tell("done")
         with suppress(OSError):
             self._input.close()
@@ -109,9 +100,8 @@ class Holding(Running):
         super().__init__(wanted.hosts, wanted.path, wanted.command)
         self._wanted = wanted
         self._ended: str | None = None
-        """Why the command was ended by us, in words."""
+        """Why the hold counts as lost."""
         self._deadline = 0.0
-        """Until when the hold was proved, when last asked."""
         self._grace_s = 0.0
 
     def _settings(self) -> ClientConfig:
@@ -138,14 +128,14 @@ class Holding(Running):
             self._give_up(f"{wanted.path} was lost: {self._ended}", UNAVAILABLE)
 
     async def _run(self, held: Held, guard: GuardianProcess, interval_s: float) -> None:
-        """Run the command; leave nothing of it behind."""
+        """Run the command, and leave none of its processes behind."""
         wanted = self._wanted
         self._deadline = guardian.clock() + held.seconds_left()
         environment = {
             "COORD_HOSTS": hosts_for_command(wanted.hosts),
             f"{wanted.prefix}_PATH": wanted.path,
             f"{wanted.prefix}_TOKEN": str(held.token),
-            # As a client of these hosts calls it, with their chroot taken off.
+            # Relative to the chroot, as a client of these hosts sees it.
             f"{wanted.prefix}_ZNODE": f"{wanted.path}/{held.guard().path.rpartition('/')[2]}",
         }
         try:
@@ -169,7 +159,7 @@ class Holding(Running):
     async def _prolong(
         self, held: Held, child: Child, guard: GuardianProcess, interval_s: float
     ) -> None:
-        """Tell the guardian of each new deadline; without a guardian, end the command."""
+        """Send each new deadline to the guardian. If the guardian dies, kill the command."""
         told = guard.tell(child.group)
         while told:
             deadline = guardian.clock() + held.seconds_left()
@@ -179,7 +169,7 @@ class Holding(Running):
         child.signal(guardian.KILL)
 
     async def _end(self, child: Child, guard: GuardianProcess) -> None:
-        """End what runs of the command, within the grace and before the deadline."""
+        """End the command's remaining processes, within the grace period and the deadline."""
         if not child.has_left_some:
             return
         ends_at = min(self._deadline, guardian.clock() + self._grace_s)

@@ -1,4 +1,4 @@
-"""`coord import FOLDER FILE`: what ZooKeeper has on its disk, as a backup to begin with."""
+"""`coord import FOLDER FILE`: converts a ZooKeeper server's data into a backup."""
 
 import sys
 from pathlib import Path
@@ -30,14 +30,14 @@ _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 @click.option("--logs", type=_FOLDER, help="The dataLogDir, where the server has one.")
 @algorithm_option("The server's digestAlg, as SHA3-256; without it, the ACLs' hashes decide.")
 def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algorithms) -> None:
-    """Make a backup FILE out of the dataDir FOLDER of a ZooKeeper server; - for a pipe.
+    """Convert FOLDER, a ZooKeeper server's dataDir, into the backup FILE (- for standard output).
 
-    It holds the newest state that is there: all znodes with their data, Stats, ACLs, sequence
-    numbers and times to live. `coord restore` founds an ensemble with it. FOLDER is only read, and
-    may be a copy; that of the leader has all that was acknowledged.
+    FILE gets the newest state in FOLDER: all znodes with their data, Stats, ACLs, sequence numbers
+    and times to live. `coord restore` founds an ensemble with it. FOLDER is only read, and may be a
+    copy. The leader's folder has every acknowledged write.
 
-    Exit status: 0 when FILE is whole; 1 when a log is damaged, or FILE cannot be written; 2 when
-    FOLDER is none of ZooKeeper's, or a snapshot or a log is missing.
+    Exit status: 0 done; 1 a log is damaged, or FILE cannot be written; 2 FOLDER has no ZooKeeper
+    data, or a snapshot or a log is missing.
     """
     with data_errors(file, unusable=REFUSED, own={MissingFiles: (WRONG, str)}):
         require_files(folder, logs or folder)
@@ -51,7 +51,7 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
 
 
 def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
-    """Return what passwords are to be hashed with, and say what is to be known of it."""
+    """Choose the digest algorithms. Warn if they were guessed, or would lock users out."""
     sizes = {size for acl in znodes.acls() for size in hash_sizes(acl)}
     found = named or guessed(sizes) or DEFAULT_ALGORITHMS
     if warning := lockout(sizes, found):
@@ -67,7 +67,7 @@ def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
 
 
 def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
-    """Read the newest state, and say what is to be known of it."""
+    """Read the newest state, and warn about damaged or missing files."""
     with progress("snapshot") as advance:
         damaged = newest_snapshot(znodes, folder, advance)
     for sentence in damaged:

@@ -1,12 +1,10 @@
-"""A command that runs on Windows, which has no process groups to kill: it runs in a job object.
+"""Runs a child command on Windows, where a job object replaces the process group.
 
-Rules
-
-1. The command is in its job before its first instruction, and so is all that it starts.
-2. Windows ends the whole job when this process ends before the command, however that happens.
-3. `KILL` ends the whole job. Every other signal becomes Ctrl-Break, the only one that can be sent
-   to the command alone; it does not arrive where there is no console.
-4. Where Python offers no job objects, the command itself gets each signal.
+1. The child is in its job before its first instruction, and so is every process that it starts.
+2. If this process ends before the child, for any reason, Windows kills the whole job.
+3. `KILL` kills the whole job. Every other signal becomes Ctrl-Break, the only one that can be sent
+   to the child alone. Without a console it does not arrive.
+4. Where Python offers no job objects, each signal goes to the child itself.
 """
 
 import ctypes
@@ -34,10 +32,10 @@ _kernel: Final[Any] = _library("kernel32", use_last_error=True) if _library else
 
 
 class Job:
-    """The job object of one command. A handle has 32 bits that count, so it is passed as an int."""
+    """The job object of one child. Only 32 bits of a handle count, so it is passed as an int."""
 
     def __init__(self, process: Any) -> None:
-        """Take in a `Popen` that is suspended, and let it run. Raises OSError."""
+        """Put a suspended `Popen` into a new job, and resume it. Raises OSError."""
         self._handle = _checked(_kernel.CreateJobObjectW(None, _name(process.pid)))
         self._limit(_KILL_ON_CLOSE)
         handle = int(process._handle)  # noqa: SLF001 - it has no other name
@@ -52,7 +50,7 @@ class Job:
         return not told[10]
 
     def close(self, *, spares: bool) -> None:
-        """Let go of it; that ends its processes, unless it `spares` them."""
+        """Close the job. That kills its processes, unless `spares` is set."""
         if spares:
             self._limit(0)
         _kernel.CloseHandle(self._handle)
@@ -75,7 +73,7 @@ def _checked(result: int) -> int:
 
 
 def signal_job(pid: int, number: int) -> None:
-    """Send a signal to a command (rules 3 and 4); nothing happens when all has ended."""
+    """Send a signal to a child by rules 3 and 4, if any of it is left."""
     if _kernel is None:
         with suppress(OSError):
             os.kill(pid, number)
@@ -87,14 +85,14 @@ def signal_job(pid: int, number: int) -> None:
 
 
 class JobChild:
-    """A command that runs in a job; a context at whose end it does not run any longer."""
+    """A child in a job. As a context manager, it kills a child that still runs at the end."""
 
     def __init__(
         self, command: Sequence[str], environment: Mapping[str, str], stdin: IO[bytes] | None = None
     ) -> None:
-        """Start it. Raises OSError when it cannot be started."""
+        """Start the child. Raises OSError."""
         self._process = subprocess.Popen(
-            [shutil.which(command[0]) or command[0], *command[1:]],  # else only .exe is found
+            [shutil.which(command[0]) or command[0], *command[1:]],  # Popen finds only .exe
             env={**os.environ, **environment},
             stdin=stdin,
             creationflags=_NEW_GROUP | _SUSPENDED if _kernel else 0,
@@ -124,16 +122,16 @@ class JobChild:
 
     @property
     def has_left_some(self) -> bool:
-        """Whether something of its job runs, the child itself or what it started."""
+        """Whether any process of the job still runs."""
         return self.status is None or (self._job is not None and not self._job.is_empty)
 
     def signal(self, number: int) -> None:
-        """Send a signal to all of its job; nothing happens when all has ended."""
+        """Send a signal to the job, if any of it is left."""
         if self.has_left_some:
             signal_job(self.group, number)
 
     async def wait(self) -> int:
-        """Return the exit status once it has ended."""
+        """Wait for the child, and return its exit status."""
         import trio  # not at the top: the guardian has to start quickly
 
         while (status := self.status) is None:
@@ -142,7 +140,7 @@ class JobChild:
 
 
 def guard() -> None:
-    """Be the guardian. A thread reads the input, for `select` takes only sockets on Windows."""
+    """Run the guardian. A thread reads the input, because Windows can `select` only sockets."""
     pieces: SimpleQueue[bytes] = SimpleQueue()
 
     def read() -> None:

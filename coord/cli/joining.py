@@ -1,4 +1,4 @@
-"""How a new replica learns who the others are: it asks the ensemble, as a client."""
+"""A new replica asks the ensemble for its members, as a client."""
 
 import logging
 from typing import Final
@@ -21,7 +21,7 @@ _NOTHING: Final = ReconfigRequest(None, None, None, -1)
 
 
 async def joined(config: Config) -> Config:
-    """Return the configuration with all members in it; waits for an ensemble that answers."""
+    """Return the configuration with all members added. Retries until the ensemble answers."""
     told = ""
     while True:
         try:
@@ -64,12 +64,12 @@ def _with(config: Config, members: tuple[MemberTold, ...]) -> Config:
 
 
 async def _hosts(config: Config) -> client.ClientConfig:
-    """How clients speak to this ensemble, as far as its own settings and itself tell."""
+    """Return the client settings for `join`. Use the replica's TLS files if the port needs TLS."""
     asked = client.ClientConfig.of(config.join)
     tls = tls_of_file(config)
     if tls is None or asked.tls is not None:
         return asked
-    if config.listen is not None:  # there are two entrances: which one is meant?
+    if config.listen is not None:  # replicas have a plain port too: try whether this is one
         for place in asked.hosts.addresses:
             if await trio.to_thread.run_sync(said_by, Address(*place), None):
                 return asked

@@ -1,4 +1,4 @@
-"""`coord lock` and `coord elect PATH -- COMMAND`: their command lines; `hold` does the work."""
+"""The options of `coord lock` and `coord elect`. The module `hold` does the work."""
 
 import os
 import socket
@@ -72,17 +72,17 @@ def _hold(what: Literal["lock", "lead"], prefix: str, options: dict[str, Any]) -
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
 
-    COMMAND finds COORD_LOCK_TOKEN, the fencing token, COORD_LOCK_PATH, COORD_LOCK_ZNODE, the znode
-    that a transaction should check, and COORD_HOSTS in its environment. It runs in a process group
-    of its own, which gets the signals HUP, INT, QUIT, TERM, USR1 and USR2 sent to this process.
-    What it leaves running there is ended before the lock is released.
+    COMMAND's environment has COORD_LOCK_TOKEN (the fencing token), COORD_LOCK_PATH,
+    COORD_LOCK_ZNODE (the znode that a transaction should check) and COORD_HOSTS. COMMAND runs in
+    its own process group, to which the signals HUP, INT, QUIT, TERM, USR1 and USR2 are forwarded.
+    Processes left in that group are ended before the lock is released.
 
-    When the lock is lost, or cannot be proved any longer, the group gets SIGTERM, and SIGKILL
-    before the servers can give the lock to another: also if this process is stopped or killed.
+    If the lock is lost, or no server confirms it in time, the group gets SIGTERM. It gets SIGKILL
+    before another client can get the lock, even if `coord lock` is stopped or killed.
 
-    Exit status: that of COMMAND, 128 + n when signal n ended it; 69 when the lock was lost or no
-    server answers, 75 when another holds it (with --no-wait), 1 when the servers refuse, 2 for
-    wrong usage, 126 or 127 when COMMAND cannot be started.
+    Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage; 69
+    the lock was lost, or no server answers; 75 the lock is taken (with --no-wait); 126 or 127
+    COMMAND cannot be started.
     """
     _hold("lock", "COORD_LOCK", options)
 
@@ -90,11 +90,11 @@ def lock(**options: Any) -> None:
 @click.command()
 @held_options
 def elect(**options: Any) -> None:
-    """Run COMMAND while leading at PATH. Those who observe PATH see --data.
+    """Run COMMAND while being the leader of the election at PATH. Observers of PATH see --data.
 
-    COMMAND finds COORD_TERM_TOKEN, a number greater than that of every leader before,
-    COORD_TERM_PATH, COORD_TERM_ZNODE, the znode that a transaction should check, and COORD_HOSTS in
-    its environment. All else, signals, the end of a term that was lost and the exit status, is as
-    with `coord lock`. When COMMAND ends, so does the term.
+    COMMAND's environment has COORD_TERM_TOKEN (greater than that of every earlier leader),
+    COORD_TERM_PATH, COORD_TERM_ZNODE (the znode that a transaction should check) and COORD_HOSTS.
+    The term ends when COMMAND exits. Signals, a lost term and the exit status are handled as in
+    `coord lock`.
     """
     _hold("lead", "COORD_TERM", options)

@@ -1,4 +1,4 @@
-"""The command `coord`: a group with one file for each command, imported when it is called."""
+"""The command `coord`. It imports a subcommand's module only when that is called."""
 
 import os
 import signal
@@ -35,12 +35,9 @@ COMMANDS = {
     "status": ("status", "Show every replica, and say what is wrong."),
     "watch": ("watch", "Print a znode's data after each change."),
 }
-"""Command -> its module, and its line in `--help`, for which no module is imported.
-
-The module holds a click command of the same name: `import_` for `import`.
-"""
+"""Each command's module, and its line in `--help`, which must not import the module."""
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
-"""These may run as services, and so may `backup --follow`: `Hangups` takes their SIGHUP."""
+"""These and `backup --follow` may run as services, so `Hangups` handles their SIGHUP."""
 NEED_UNIX = frozenset(
     {"backup", "dev", "export", "history", "import", "migrate", "rescue", "restore", "serve"}
 )
@@ -48,14 +45,14 @@ NEED_UNIX = frozenset(
 
 
 class Commands(click.Group):
-    """Imports a command's module only when it is needed: a replica must not wait for the shell."""
+    """Imports commands on demand, so that a replica does not wait for the shell's imports."""
 
     def list_commands(self, _context: click.Context) -> list[str]:
-        """All names."""
+        """Return all names."""
         return sorted(COMMANDS)
 
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
-        """The command of that name."""
+        """Import the command. Its function has its name, with `_` after a keyword."""
         if name not in COMMANDS:
             return None
         if name in NEED_UNIX and not unix.IS_HERE:
@@ -77,7 +74,7 @@ class Commands(click.Group):
             formatter.write_dl([(name, line) for name, (_module, line) in COMMANDS.items()])
 
     def shell_complete(self, context: click.Context, incomplete: str) -> list[CompletionItem]:
-        """The commands and the options that begin so."""
+        """Return the commands and options with this prefix."""
         names = [name for name in COMMANDS if name.startswith(incomplete)]
         commands = [CompletionItem(name, help=COMMANDS[name][1]) for name in names]
         return commands + click.Command.shell_complete(self, context, incomplete)
@@ -85,7 +82,7 @@ class Commands(click.Group):
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command; a service takes SIGHUP before its imports."""
+        """Find the command. For a service, handle SIGHUP before the slow imports."""
         if not unix.IS_HERE:
             return super().resolve_command(context, args)
         if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
@@ -94,8 +91,9 @@ class Commands(click.Group):
         return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:
-        """Carry out the command; as process 1 of a container, too, it ends when it is told to."""
-        if os.getpid() == 1:  # the kernel keeps from it what it does not handle
+        """Run the command."""
+        # in a container: the kernel drops signals that process 1 does not handle
+        if os.getpid() == 1:
             signal.signal(signal.SIGTERM, _end)
         return super().invoke(context)
 
@@ -122,5 +120,4 @@ def main() -> None:
 
 
 def _end(number: int, _frame: FrameType | None) -> None:
-    """End as any other process would."""
     os._exit(128 + number)

@@ -1,4 +1,4 @@
-"""`coord member …`: who belongs to the ensemble, and how that is changed while it serves."""
+"""`coord member`: lists or changes the ensemble's members while it serves."""
 
 import json
 import ssl
@@ -33,34 +33,30 @@ from coord.wire.address import Address
 from coord.wire.requests import AlterReply, EnsembleTold, MemberTold
 
 SILENCE_S: Final = 30.0
-"""When it has followed nobody for so long, nobody waits on for a replica to catch up."""
+"""The command stops waiting for a new member that has had no leader for this long."""
 STARTS_WITHIN_S: Final = 30.0
-"""So long a replica that was just started may take until it answers."""
 UNFOUNDED: Final = "0" * 16
-"""What a replica says of its ensemble that has none yet."""
+"""The ensemble number that a replica reports before it belongs to one."""
 ID: Final = click.IntRange(1, 255)
 
 
 @attrs.frozen
 class NewMember:
-    """A replica as it is to belong to the ensemble."""
+    """A replica that is to become a member, or to get other addresses or another role."""
 
     id: int
-    """Its number."""
     peer: Address
-    """Where the others reach it."""
     client: Address
-    """Where clients do."""
     is_unseen: bool = False
-    """Nobody is to look whether it runs there."""
+    """Whether to skip the check that it is running."""
 
     def line(self, role: str) -> str:
-        """Return its line in ZooKeeper's words; the second port there is of no use here."""
+        """Return its line in ZooKeeper's syntax. coord ignores the second port."""
         as_there = OBSERVER if role == OBSERVER else "participant"
         return f"server.{self.id}={self.peer}:{self.peer.port}:{as_there};{self.client}"
 
     def told(self, role: str) -> MemberTold:
-        """Return it as the ensemble will tell of it when it has caught up."""
+        """Return it as the ensemble will report it once it has caught up."""
         is_whole = role == VOTER
         return MemberTold(self.id, role, str(self.peer), str(self.client), is_whole, is_level=True)
 
@@ -80,7 +76,7 @@ class _Place(click.ParamType[Address]):
 
 
 def new_member_arguments(name: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Give a command the arguments that make a `NewMember`; `name` is that of its id."""
+    """Add the arguments that make a `NewMember`. `name` is the argument for its id."""
 
     def give(command: Callable[..., None]) -> Callable[..., None]:
         @wraps(command)
@@ -111,18 +107,17 @@ _quorums = click.option(
 def _read_ids(
     context: click.Context, parameter: click.Parameter, words: tuple[str, ...]
 ) -> tuple[int, ...]:
-    """Read `4 5` or `4,5`."""
+    """Parse `4 5` or `4,5`."""
     ids = [ID(each, parameter, context) for word in words for each in word.split(",")]
     return tuple(dict.fromkeys(ids))
 
 
 @click.group()
 def member() -> None:
-    """Show who belongs to the ensemble, and change it while it serves.
+    """List or change the ensemble's members while it serves.
 
-    Exit status: 0 when it is done; 1 when it is refused, and nothing was changed; 2 for wrong
-    usage; 69 when no server answers; 75 when another change is not over, or a new member is
-    silent.
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress, or a new member does not catch up.
     """
 
 
@@ -130,7 +125,7 @@ def member() -> None:
 @hosts_option
 @click.option("--json", "as_json", is_flag=True, help="Print everything as JSON.")
 def list_members(hosts: str, as_json: bool) -> None:  # noqa: FBT001 - click's way
-    """Show all members, who of them counts, and how many more may fail."""
+    """List the members with their roles, and say how many more may fail."""
 
     async def work(reconfig: ReconfigClient) -> None:
         reply = await reconfig.look()
@@ -157,9 +152,10 @@ def add(
     dry_run: bool,  # noqa: FBT001
     hosts: str,
 ) -> None:
-    """Add REPLICA, which the others reach at PEER and clients at CLIENT, both host:port.
+    """Add REPLICA. Other replicas reach it at PEER and clients at CLIENT, both host:port.
 
-    Start it before, with an empty data folder. It follows at once, and votes when it has caught up.
+    Start the replica first, with an empty data folder. It follows the leader at once, and votes
+    when it has caught up.
     """
     if quorums and (observer or no_wait):
         raise click.UsageError("--quorums goes neither with --observer nor with --no-wait")
@@ -189,7 +185,7 @@ def add(
 @_quorums
 @change_options
 def remove(replicas: tuple[int, ...], quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
-    """Remove REPLICAS, which end by themselves then. Never use their ids again."""
+    """Remove REPLICAS, which then stop by themselves. Never reuse their ids."""
     leaving, joining = ",".join(map(str, replicas)), _line_of(quorums)
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -208,10 +204,10 @@ def remove(replicas: tuple[int, ...], quorums: str, dry_run: bool, hosts: str) -
 @_quorums
 @change_options
 def replace(old: int, new_member: NewMember, quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
-    """Let replica NEW take the place of OLD, be that one dead or alive.
+    """Replace replica OLD, dead or alive, with replica NEW at PEER and CLIENT.
 
-    Start NEW before, with an empty data folder. It follows, and when it has caught up it votes
-    instead of OLD, from one moment to the next. Called again, this goes on where it was left.
+    Start NEW first, with an empty data folder. When it has caught up, it takes over OLD's vote in
+    one step. If this command is interrupted, run it again to resume.
     """
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -233,9 +229,9 @@ def replace(old: int, new_member: NewMember, quorums: str, dry_run: bool, hosts:
 @new_member_arguments("replica")
 @change_options
 def move(new_member: NewMember, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
-    """Tell the others that REPLICA is reached at PEER now, and by clients at CLIENT.
+    """Change REPLICA's addresses to PEER (for replicas) and CLIENT (for clients).
 
-    It keeps its data folder. One that finds the others by itself needs no such command.
+    The replica keeps its data folder. If it finds the others by itself, you do not need this.
     """
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -254,7 +250,7 @@ def move(new_member: NewMember, dry_run: bool, hosts: str) -> None:  # noqa: FBT
 @_quorums
 @change_options
 def role(replica: int, new_role: str, quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
-    """Let REPLICA vote, or only follow and serve."""
+    """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
 
     async def work(reconfig: ReconfigClient) -> None:
         found = _member((await reconfig.look()).before, replica)
@@ -279,9 +275,9 @@ def role(replica: int, new_role: str, quorums: str, dry_run: bool, hosts: str) -
 @click.argument("replica", type=ID)
 @change_options
 def readmit(replica: int, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
-    """Let REPLICA vote with the disk that it has now, for it has lost the one it had.
+    """Give REPLICA its vote back after it has lost its disk.
 
-    The ensemble does so by itself, unless its leader has readmit = "manual".
+    The ensemble does this by itself, unless the leader has readmit = "manual".
     """
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -306,7 +302,7 @@ async def _change_at_once(reconfig: ReconfigClient, joining: str, *, dry_run: bo
 async def _take_part(
     reconfig: ReconfigClient, new_member: NewMember, role: str, quorums: str, leaving: int = 0
 ) -> None:
-    """Let an observer have its role once it has caught up; all else changes in the same moment."""
+    """Wait until an observer has caught up. Then change role, quorums and members in one step."""
     await await_member(reconfig, new_member, lambda told: told.is_level)
     joining = f"{new_member.line(role)}\n{_line_of(quorums)}"
     await reconfig.change(joining, str(leaving) if leaving else "")
@@ -328,7 +324,7 @@ def _member(told: EnsembleTold, replica: int) -> MemberTold:
 
 
 def _require_free(told: EnsembleTold, new_member: NewMember) -> None:
-    """Raise ReconfigError when its id belongs to a member, unless that is what was begun before."""
+    """Refuse an id that is taken, unless an interrupted run of this command took it."""
     for found in told.members:
         is_begun = found.role != VOTER and found.peer_address == str(new_member.peer)
         if found.id == new_member.id and not is_begun:
@@ -339,7 +335,7 @@ def _require_free(told: EnsembleTold, new_member: NewMember) -> None:
 
 
 def _foreseen(told: EnsembleTold, new_member: MemberTold, quorums: str) -> EnsembleTold:
-    """Return an ensemble with a new member; raise ReconfigError where its quorums forbid that."""
+    """Return the ensemble with the new member. Refuse if the quorum system does not fit it."""
     after = with_member(told, new_member, quorums)
     try:
         body_of(after)
@@ -369,12 +365,12 @@ def _state(each: MemberTold) -> str:
 
 
 async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> None:
-    """Raise ReconfigError unless it runs where it is said to, without data of another ensemble."""
+    """Refuse unless the replica runs at its address, without another ensemble's data."""
     if new_member.is_unseen:
         return
     replica, place = new_member.id, new_member.client
     said = await _asked(place, reconfig.tls)
-    if not said:  # a proxy, as Docker's, accepts connections before the replica does
+    if not said:  # a proxy, such as Docker's, accepts connections before the replica does
         print(f"waiting for replica {replica} to answer at {place}", flush=True)
         with trio.move_on_after(STARTS_WITHIN_S):
             while not said:
@@ -399,7 +395,7 @@ async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> No
 async def await_member(
     reconfig: ReconfigClient, new_member: NewMember, until: Callable[[MemberTold], bool]
 ) -> None:
-    """Wait until a new member has come so far; raise ReconfigError when it is silent for long."""
+    """Wait until the member satisfies `until`. Give up if it has no leader for SILENCE_S."""
     heard_s = trio.current_time()
     with progress(f"replica {new_member.id} catches up") as advance:
         while True:
@@ -421,7 +417,7 @@ async def await_member(
 
 
 async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
-    """The number of the ensemble, by the first of its members that answers."""
+    """Return the ensemble's number, from the first other member that answers."""
     for member in (await reconfig.look()).before.members:
         if member.id != but and member.client_address:
             said = await _asked(Address.parse(member.client_address), reconfig.tls)
@@ -431,5 +427,4 @@ async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
 
 
 async def _asked(place: Address, tls: ssl.SSLContext | None) -> dict[str, str] | None:
-    """What the replica at an address says of itself; None when nobody answers."""
     return await trio.to_thread.run_sync(said_by, place, tls, abandon_on_cancel=True)

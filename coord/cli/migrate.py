@@ -1,4 +1,4 @@
-"""`coord migrate --from HOSTS`: a living ZooKeeper's clients and znodes move to coord."""
+"""`coord migrate`: moves a running ZooKeeper's clients and znodes to coord."""
 
 import os
 import signal
@@ -38,10 +38,10 @@ from coord.wire.address import Address
 
 TOLD_EVERY_S: Final = 5.0
 SWITCH_S: Final = 0.0005
-"""So soon the thread of the clients has its turn, while the other one copies a large tree."""
+"""Python's thread switch interval: copying a large tree must not delay the relay's thread."""
 PORT: Final = 2181
 FROM_AUTH: Final = "COORD_FROM_AUTH"
-"""Not an option: all users of a host see what stands in a command."""
+"""A variable, because every user of a host can see a command's options."""
 IN_CLEAR: Final = (
     "programs are passed on without TLS: name addresses at which both ensembles take clients in"
     " clear, and set no COORD_TLS_CA or other variable of TLS"
@@ -59,18 +59,21 @@ WHOLE: Final = "name hosts and ports alone: programs are passed on to them, with
 )
 @hosts_option
 def migrate(source: str, listen: str, hosts: str) -> None:
-    """Move from a living ZooKeeper to the empty ensemble at --hosts, without a pause.
+    """Move from a running ZooKeeper to the empty ensemble at --hosts, without downtime.
 
-    Give your programs the address of --listen instead of ZooKeeper's, one after the other, in any
-    order: they go on with ZooKeeper, with their sessions. When all have come, send SIGUSR1: within
-    a second or so all of them work with coord, and keep what they hold. Then give them the
-    addresses of coord, in any order, and end this with Ctrl-C.
+    1. Point your programs at --listen instead of ZooKeeper, in any order. This command relays them
+       to ZooKeeper, and they keep their sessions.
 
-    Be the super user of both: of coord by COORD_AUTH, of ZooKeeper by COORD_FROM_AUTH, both as
-    digest:super:PASSWORD.
+    2. When all of them use the relay, send SIGUSR1. Within about a second they all work with coord,
+       and keep their locks and ephemeral znodes.
 
-    Exit status: 0 when it was ended after the switch; 1 when it is refused; 2 for what cannot be
-    used; 69 when no server answers; 130 when it was ended before the switch: nothing has changed.
+    3. Point them at coord, in any order. Then stop this command with Ctrl-C.
+
+    Log in as the super user of both: COORD_AUTH for coord and COORD_FROM_AUTH for ZooKeeper, each
+    as digest:super:PASSWORD.
+
+    Exit status: 0 stopped after the switch; 1 refused; 2 an address or the new ensemble cannot be
+    used; 69 no server answers; 130 stopped before the switch, and ZooKeeper is unchanged.
     """
     no_answer = f"no server of {shown(source)}, or of {shown(hosts)}, answers"
     no_super = "be the super user of both ensembles"
@@ -100,13 +103,13 @@ def migrate(source: str, listen: str, hosts: str) -> None:
 
 
 def _environment_for(source: str) -> dict[str, str]:
-    """Return what a client of ZooKeeper is to find, where each side has a login of its own."""
+    """Return the environment for ZooKeeper's client, which has its own login."""
     found = {**os.environ, "COORD_HOSTS": source, "COORD_AUTH": os.environ.get(FROM_AUTH, "")}
     return {name: text for name, text in found.items() if text and name != FROM_AUTH}
 
 
 class Migration:
-    """One run of `coord migrate`: clients in this thread's loop, znodes in that of another."""
+    """One run of `coord migrate`. The relay runs in this thread, the copy in another one."""
 
     def __init__(
         self, source: ClientConfig, target: ClientConfig, listen: Address, advance: Advance
@@ -118,14 +121,14 @@ class Migration:
         self._relay = ClientRelay(source.hosts.addresses, target.hosts.addresses)
         self._copy: Copy | None = None
         self._mover: trio.lowlevel.TrioToken | None = None
-        """Of the loop that copies, once all is there."""
+        """The token of the copy's loop, once the first copy is complete."""
         self._asked = trio.Event()
-        """The switch; belongs to that loop."""
+        """Set when the user asks for the switch. Belongs to the copy's loop."""
         self.is_over = False
         """Whether clients work with coord."""
 
     async def run(self) -> None:
-        """Go on until it is ended."""
+        """Run until a signal raises EndAsked."""
         door = RemoteRelay(self._relay, trio.lowlevel.current_trio_token())
         listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(each))
@@ -142,7 +145,6 @@ class Migration:
         await for_each(lambda task: task(), tasks)
 
     async def _hear(self) -> None:
-        """Take signals: one asks for the switch, the others end it all."""
         with trio.open_signal_receiver(unix.SIGUSR1, signal.SIGINT, signal.SIGTERM) as signals:
             async for number in signals:
                 if number != unix.SIGUSR1:
@@ -155,7 +157,7 @@ class Migration:
                     self._mover.run_sync_soon(lambda: self._asked.set())
 
     async def _tell(self) -> None:
-        """Say how far it is, and then how many are still here, whenever that has changed."""
+        """Print the progress whenever it has changed."""
         told = ""
         while True:
             await trio.sleep(TOLD_EVERY_S)
@@ -175,10 +177,10 @@ class Migration:
             told = now
 
     async def _move_apart(self, door: RemoteRelay) -> None:
-        """Let the znodes move, in a thread of their own.
+        """Run the copy in its own thread.
 
-        Should that fail once clients may have come, they go on with the old ensemble: most know no
-        other address than this one.
+        If the copy fails after clients may have connected, keep relaying them to the old ensemble:
+        most of them know only the relay's address.
         """
         try:
             await trio.to_thread.run_sync(trio.run, self._move, door, abandon_on_cancel=True)
@@ -194,7 +196,7 @@ class Migration:
             )
 
     async def _move(self, door: RemoteRelay) -> None:
-        """Copy, follow, and switch when it is asked for; then only the relay goes on."""
+        """Copy the tree, follow its changes, and switch on request."""
         await await_names(self._source.hosts.addresses)
         await await_names(self._target.hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S) as scope:
@@ -219,7 +221,7 @@ class Migration:
                 bypassers = Bypassers(self._source.hosts.addresses, source, door, _say)
                 while not self.is_over:
                     await self._follow_until_asked(copy, bypassers)
-                    if probed is None:  # new ACLs may have come
+                    if probed is None:  # new ACLs may have appeared
                         await _hash_alike(target, probed, copy)
                     await self._switch(switch, bypassers)
                 await switch.watch_late_writes(bypassers.tell)
@@ -246,7 +248,7 @@ class Migration:
         moved = len(self._relay.moved)
         _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
-        if (left := await bypassers.census()).connections:  # they read, or write seldom
+        if (left := await bypassers.census()).connections:  # readers, or rare writers
             _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
 
 
@@ -256,11 +258,11 @@ async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> 
 
 
 class EndAsked(Exception):  # noqa: N818 - says what happened
-    """A signal has come that ends the command."""
+    """SIGINT or SIGTERM has arrived."""
 
 
 class SwitchAsked(Exception):  # noqa: N818 - says what happened
-    """The signal has come."""
+    """SIGUSR1 has arrived."""
 
 
 def _say(sentence: str) -> None:

@@ -1,7 +1,7 @@
-"""Which replicas `coord status` asks when nobody names any: the ensemble of this host's replica.
+"""Finds this host's ensemble for `coord status`, if the user names no hosts.
 
-Commands that write do not search: a lock must not move to another ensemble because a process was
-started beside it.
+Commands that write never search: a lock must not move to another ensemble just because a replica
+was started on the same host.
 """
 
 import logging
@@ -20,19 +20,17 @@ from coord.status.diagnosis import members_of
 from coord.wire.address import Address
 
 USUAL_FILE: Final = Path("/etc/coord.toml")
-"""Where the manual puts a replica's configuration; it is there while the replica is stopped."""
+"""The manual's place for a replica's configuration. It finds a replica that is stopped."""
 
 
 @attrs.frozen
 class FoundHosts:
-    """Whom to ask."""
+    """The replicas to ask."""
 
     hosts: str
-    """Client addresses, as --hosts takes them."""
     tls: ssl.SSLContext | None
-    """How to speak to them."""
     note: str
-    """What the user is told of this choice; "": it is `coord dev`, as expected."""
+    """Explains the choice to the user; empty for `coord dev`, which is the default."""
 
 
 def hosts_here(tls: ssl.SSLContext | None) -> FoundHosts:
@@ -64,7 +62,7 @@ def hosts_here(tls: ssl.SSLContext | None) -> FoundHosts:
 
 
 def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, dict[str, str]]:
-    """Return what the replicas at these addresses say of themselves, by address."""
+    """Return the status of each replica that answers, by address."""
     said = {str(place): said_by(place, tls) or {} for place in places}
     return {place: row for place, row in said.items() if "coord_replica" in row}
 
@@ -77,14 +75,14 @@ def _entrance(config: Config) -> Address:
         return place
     told = config.own.client
     if config.listen is None and told and not told.is_wildcard:
-        return told  # its certificate has this name
+        return told  # its certificate is for this name
     return Address("127.0.0.1", place.port)
 
 
 def _configurations() -> tuple[list[Config], list[str]]:
-    """Return those of the replicas of this host, and why others cannot be read."""
+    """Return the configurations of this host's replicas, and the errors of unreadable ones."""
     configs, faults = [], []
-    logging.disable(logging.WARNING)  # the replica has said itself what it found in its file
+    logging.disable(logging.WARNING)  # the replica has already logged the warnings about its file
     try:
         for path in [*_files_of_processes()] or filter(os.path.isfile, [USUAL_FILE]):
             try:
@@ -109,10 +107,10 @@ def _files_of_processes() -> Iterator[Path]:
 
 
 def _files_by_ps() -> Iterator[Path]:
-    """The same without /proc. `ps` tells no process's folder: a relative name counts from ours."""
-    import subprocess  # only here: Linux need not wait for it
+    """Without /proc. `ps` shows no working directory, so relative names count from ours."""
+    import subprocess  # imported here to keep the start on Linux quick
 
-    with suppress(OSError, subprocess.SubprocessError):  # Windows has none, and no replicas
+    with suppress(OSError, subprocess.SubprocessError):  # Windows has no `ps`, and no replicas
         told = subprocess.run(["ps", "-Aww", "-o", "args="], capture_output=True, timeout=5).stdout
         for line in os.fsdecode(told).splitlines():
             yield from map(Path, filter(os.path.isfile, _behind_serve(line.split())))

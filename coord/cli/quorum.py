@@ -1,4 +1,4 @@
-"""`coord quorum …`: is a quorum system legal, what is it good for, and which one is best."""
+"""`coord quorum`: checks, compares and explains quorum systems."""
 
 import json
 import re
@@ -30,7 +30,7 @@ from coord.quorums.tolerance import LiveVoters, named, tolerance
 from coord.textfile import read_text
 
 ROWS = 12
-"""Lines of the table of `plan`, unless more are asked for."""
+"""The rows that `plan` prints without --all."""
 _seconds = in_seconds("h")
 
 
@@ -50,7 +50,7 @@ class _Commands(click.Group):
 
 @click.group(cls=_Commands)
 def quorum() -> None:
-    """Ask about quorum systems, and give the ensemble another one."""
+    """Check, compare and change quorum systems."""
 
 
 _replicas = click.option(
@@ -98,9 +98,9 @@ _delays = click.option(
 @_delays
 @_json
 def check(text: str, replicas: int | None, as_json: bool, **given: Any) -> None:  # noqa: FBT001
-    """Say whether TEXT is a legal quorum system, and what it is good for.
+    """Check that TEXT is a safe quorum system, and show its fault tolerance, load and latency.
 
-    Exit status 1 when it is refused.
+    Exit status 1: TEXT is refused.
     """
     try:
         system = _system(text, replicas)
@@ -148,7 +148,7 @@ def plan_command(
     as_json: bool,  # noqa: FBT001
     **given: Any,
 ) -> None:
-    """Compare quorum systems for so many replicas: those that no other beats in everything."""
+    """Compare quorum systems for --replicas voters. Omits those that another beats in every way."""
     assumptions = _assumptions(**given)
     if assumptions.delays is not None and assumptions.delays.count != replicas:
         raise click.UsageError(
@@ -167,9 +167,9 @@ def plan_command(
 @_replicas
 @_json
 def whatif(text: str, down: str, replicas: int | None, as_json: bool) -> None:  # noqa: FBT001
-    """Say what an ensemble can still do with some replicas down, and which failure hurts next.
+    """Show what the quorum system TEXT can do with some replicas down, and what could fail next.
 
-    Exit status 1 when nothing can be committed.
+    Exit status 1: nothing can be committed.
     """
     gone = read_ids(down)
     try:
@@ -194,9 +194,9 @@ def _assumptions(p: float, mttf: float, mttr: float, delays: Path | None) -> Ass
 
 
 def read_delays(path: Path) -> Delays:
-    """Read a matrix: a line for each replica, numbers with spaces or commas between, # comments.
+    """Read a matrix: one line per replica, numbers separated by spaces or commas, # comments.
 
-    So also as spreadsheets write it: with semicolons, in quotes, a separator at the end.
+    Also accepts what spreadsheets write: semicolons, quotes, and a separator at the end.
     """
     try:
         lines = [line.partition("#")[0].strip(" \t,;") for line in read_text(path).splitlines()]
@@ -240,12 +240,12 @@ def migrate(
     down: str,
     as_json: bool,  # noqa: FBT001 - click passes options by name
 ) -> None:
-    """Say by which changes an ensemble gets from the quorum system OLD to NEW.
+    """List the commands that take an ensemble from the quorum system OLD to NEW.
 
-    And for each, how many may fail while it is made and then, and whose failure would block it.
+    For each step, show how many replicas may fail during and after it, and which would block it.
 
-    Exit status: 0 when each can be made; 1 when one is blocked by those that are down; 2 when OLD
-    or NEW is no quorum system.
+    Exit status: 0 every step is possible; 1 replicas that are down block a step; 2 OLD or NEW is
+    not a quorum system.
     """
     gone = read_ids(down)
     count = replicas or greatest_id(old) or greatest_id(new) or 3
@@ -264,7 +264,6 @@ def migrate(
 
 
 def read_ids(down: str) -> frozenset[int]:
-    """Read the ids of replicas that are down; raises UsageError."""
     if not re.fullmatch(r"\s*|\d{1,3}(\s*,\s*\d{1,3})*", down):
         raise click.UsageError(f"--down {excerpt(down)}: write ids with commas between: 2,5")
     return frozenset(map(int, re.findall(r"\d+", down)))
@@ -284,7 +283,6 @@ def _print_steps(first: QuorumSystem, steps: Sequence[Step], gone: frozenset[int
 
 
 def _command(step: Step) -> str:
-    """What is to be typed for it."""
     also = f' --quorums "{step.quorums}"' if step.is_other_system else ""
     if step.joins:
         return f"coord member add {step.joins} PEER CLIENT{also}"
@@ -307,13 +305,14 @@ def _record(step: Step) -> dict[str, object]:
 @click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @_json
 def explain(file: Path, as_json: bool) -> None:  # noqa: FBT001
-    """Say what write-once registers decide: a state table and a quorum table in, decisions out.
+    """Show what a table of write-once registers decides, given their quorums.
 
-    FILE is TOML. Under [registers] stands R0 = "- A _ ?", a word for each server: a value, - for
-    nil, _ for unwritten, ? for not read. Under [quorums], R0 = "0*1 + 2*3" holds from that register
-    set on. With owned = ["R0"], the register sets in which one client writes one value, there is
-    also what a client may conclude from having read this. Exit status 1 when two values are
-    decided.
+    FILE is TOML. [registers] has rows such as R0 = "- A _ ?", with one word per server: a value, -
+    for nil, _ for unwritten, ? for not read. In [quorums], R0 = "0*1 + 2*3" applies from that
+    register set on. owned = ["R0"] names the register sets in which a single client writes a single
+    value; with it, the output also shows what a client that read the table may conclude.
+
+    Exit status 1: two values are decided.
     """
     try:
         scene = registers.read_scene(file)

@@ -1,7 +1,4 @@
-"""How a command changes the ensemble: it asks what would be, says so, and has it done.
-
-Whatever is in the way is one line on standard error, and the exit status.
-"""
+"""How a command changes the ensemble: it previews the change, prints its effect, and applies it."""
 
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
@@ -30,7 +27,7 @@ from coord.wire.errors import Unimplemented
 from coord.wire.requests import AlterReply, EnsembleTold, MemberTold, ReconfigRequest
 
 PATIENCE_S: Final = 30.0
-"""So long is waited for a leader, and for the end of another change."""
+"""The longest wait for a leader, or for another change to finish."""
 ASK_AGAIN_S: Final = 0.2
 NOTHING: Final = ReconfigRequest(None, None, None, -1)
 
@@ -42,7 +39,7 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
 class ReconfigError(Exception):
-    """Why a command ends without having done what it was to do."""
+    """The command cannot finish. Carries the exit status."""
 
     def __init__(self, sentence: str, status: int = REFUSED) -> None:
         super().__init__(sentence)
@@ -58,23 +55,23 @@ def change_options(command: _Command) -> _Command:
 
 
 class ReconfigClient:
-    """What a command asks of the ensemble."""
+    """Reads, previews and changes the ensemble's configuration."""
 
     def __init__(self, zk: Client, tls: ssl.SSLContext | None = None) -> None:
         self._zk = zk
         self.tls: Final = tls
-        """How replicas are spoken to that are no members yet."""
+        """For asking replicas directly, such as those that are not members yet."""
 
     async def look(self) -> AlterReply:
-        """Return how the ensemble is."""
+        """Return the current configuration."""
         return await self._ask(NOTHING, is_trial=True)
 
     async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
-        """Return what a change would lead to; raises ReconfigError when it would be refused."""
+        """Return the result of a change without making it. Raises ReconfigError."""
         return await self._patiently(_request(joining, leaving), is_trial=True)
 
     async def change(self, joining: str = "", leaving: str = "") -> None:
-        """Have a change made that was previewed; raises ReconfigError when it is refused by now."""
+        """Make a change. Raises ReconfigError."""
         wanted = _request(joining, leaving)
         previewed = await self._patiently(wanted, is_trial=True)
         try:
@@ -83,19 +80,19 @@ class ReconfigClient:
             why = NOT_ALLOWED if previewed.before.has_super else NOBODY_ALLOWED
             raise ReconfigError(why) from None
         except ReconfigError:
-            # The reply may have been lost with its connection, and the change been asked for again.
+            # If the reply was lost, the refusal may be of the retry of a change that succeeded.
             if _shape(await self.look()) != _shape(previewed):
                 raise
 
     async def _patiently(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
-        """Ask until no other change is in the way."""
+        """Retry while another change is in progress."""
         hindrance = ReconfigError(NO_LEADER, UNAVAILABLE)
         with trio.move_on_after(PATIENCE_S):
             while True:
                 reply = await self._ask(wanted, is_trial=is_trial)
                 if not reply.refusal:
                     return reply
-                if reply.refusal.startswith("'digest_algorithm="):  # taken for a server's line
+                if reply.refusal.startswith("'digest_algorithm="):  # an older leader's error
                     raise ReconfigError(f"refused: {ONLY_SHA1}")
                 if not reply.is_busy:
                     is_kept = "quorums=" not in (wanted.joining or "")
@@ -150,7 +147,7 @@ def _request(joining: str, leaving: str) -> ReconfigRequest:
 
 
 def _shape(reply: AlterReply) -> object:
-    """What a change decides, and not how the replicas are; a learner becomes a voter by itself."""
+    """Return what a change sets. Learners count as voters: they become voters by themselves."""
     told = reply.after
     members = [(m.id, m.role == "observer", m.peer_address, m.client_address) for m in told.members]
     return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms
@@ -174,7 +171,7 @@ NOBODY_ALLOWED: Final = (
 
 
 def body_of(told: EnsembleTold) -> LiveVoters:
-    """Return the voters of an ensemble; raises QuorumError where its quorums do not fit them."""
+    """Return the voters. Raises QuorumError if the quorum system does not fit them."""
     voters = [member.id for member in told.members if member.role == VOTER]
     up = frozenset(member.id for member in told.members if member.is_whole)
     return LiveVoters(parse(told.quorums, voters), up)
@@ -194,7 +191,7 @@ def without(told: EnsembleTold, replica: int) -> EnsembleTold:
 
 
 def phases(before: EnsembleTold, after: EnsembleTold) -> Iterator[str]:
-    """Say what may fail before a change, during it and after."""
+    """Say what may fail before, during and after a change."""
     old, new = body_of(before), body_of(after)
     if _described(old) == _described(new) and old.up == new.up:
         yield f"the quorums stay as they are: {_borne(old)}"
@@ -205,7 +202,7 @@ def phases(before: EnsembleTold, after: EnsembleTold) -> Iterator[str]:
 
 
 def abilities(told: EnsembleTold) -> str:
-    """Say which quorums there are, and what may fail."""
+    """Describe the quorums, and what may fail."""
     body = body_of(told)
     return f"{_described(body)}: {_borne(body)}"
 
@@ -216,6 +213,6 @@ def _described(body: LiveVoters) -> str:
 
 
 def _borne(*bodies: LiveVoters) -> str:
-    """What may fail; or what is missing by now, and the remedy."""
+    """Say what may fail or, if a quorum is missing already, what to do."""
     missing = (shortage(body.system, body.up, has_leader=True) for body in bodies)
     return next(filter(None, missing), str(tolerance(*bodies)))

@@ -1,4 +1,4 @@
-"""Tables of write-once registers: how they are read from a file and printed."""
+"""Reads and prints tables of write-once registers."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -28,11 +28,11 @@ from coord.textfile import read_toml
 SETS_MAX = 1000
 SERVERS_MAX = 64
 QUORUMS_A_LINE, QUORUMS_SHOWN = 3, 12
-"""With more quorums, each has a line; with still more, the table counts them."""
+"""Up to 3 quorums share a line. Up to 12 get a line each. More are only counted."""
 
 
 class RegistersError(ValueError):
-    """The file is no table of registers; says where, and what would be right."""
+    """The file is not a table of registers."""
 
 
 @frozen
@@ -40,15 +40,13 @@ class Scene:
     """A state table and a quorum table."""
 
     states: tuple[Registers, ...]
-    """Register sets from R0 on."""
     quorums: QuorumTable
-    """Their quorums."""
     owned: frozenset[int]
     """Register sets in which one client writes one value."""
 
     @property
     def contents(self) -> DecisionTable:
-        """What the registers themselves say."""
+        """The decisions that follow from the registers alone."""
         return decision_table(self.states, self.quorums)
 
     @property
@@ -58,7 +56,7 @@ class Scene:
 
 
 def read_scene(path: Path) -> Scene:
-    """Read a file with [registers] and [quorums]; raise RegistersError where it is neither."""
+    """Read a file with [registers] and [quorums]. Raises RegistersError."""
     try:
         raw = read_toml(path)
     except (OSError, ValueError) as error:
@@ -141,7 +139,6 @@ def print_scene(
 
 
 def _decisions(row: Mapping[int, Decision]) -> str:
-    """Each quorum with its decision; where there are many, how many have which."""
     if len(row) > QUORUMS_SHOWN:
         return "   ".join(
             f"{count} x {found}" for found, count in Counter(map(str, row.values())).items()
@@ -168,7 +165,7 @@ def outcome(table: DecisionTable) -> str:
 
 
 def table_record(states: Sequence[Registers], table: DecisionTable) -> dict[str, object]:
-    """Return a table for programs; servers in their order, quorums as lists of servers."""
+    """Return a table for JSON. A quorum is a list of servers."""
     return {
         "registers": [[row.get(s, UNKNOWN) for s in sorted(states[0])] for row in states],
         "quorums": [

@@ -1,4 +1,4 @@
-"""`coord rescue FOLDER`: a new ensemble out of the data of a last survivor."""
+"""`coord rescue FOLDER`: founds a new ensemble from the last surviving replica's data."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -19,15 +19,15 @@ from coord.wire.address import Address
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
-    """Found a new ensemble with the data in FOLDER, when too few others will ever come back.
+    """Found a new ensemble from the data in FOLDER, after a quorum is lost for good.
 
-    FOLDER belongs to a replica that is stopped. What the others acknowledged and this one had not
-    received is lost: let other survivors run meanwhile, and they say if they hold more. All others
-    come back with empty data folders; with their old ones they are refused. What was in FOLDER is
-    kept below it.
+    FOLDER is the data folder of a stopped replica. Writes that this replica never received are
+    lost. Keep other survivors running: this command asks them whether they hold more. Afterwards,
+    all other replicas need empty data folders; with their old ones they are refused. The old
+    contents of FOLDER are kept in a subfolder.
 
-    Exit status: 0 when it is done; 1 when it is not, since another replica serves or holds more,
-    you said no, or the disk fails; 2 when FOLDER cannot be used.
+    Exit status: 0 done; 1 another replica serves or holds more, you said no, or the disk fails; 2
+    FOLDER cannot be used.
     """
     own: Ends = {
         DamagedLog: (
@@ -58,7 +58,7 @@ def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
 
 
 def _told(survivor: Survivor) -> Iterator[str]:
-    """What goes on, and what may be lost."""
+    """Describe what is kept and what is lost."""
     last, committed = survivor.last_index, survivor.commit_index
     yield (
         f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, of"
@@ -75,7 +75,7 @@ def _told(survivor: Survivor) -> Iterator[str]:
 
 
 def _hindrances(survivor: Survivor) -> Iterator[str]:
-    """Ask the other members, at the addresses that the ensemble knows, what speaks against it."""
+    """Ask the other members, at their last known addresses, for reasons against a rescue."""
     tls = tls_of_environment()
     for member in survivor.configuration.members:
         if member.id == survivor.replica or not member.client_address:
@@ -89,7 +89,7 @@ def _hindrances(survivor: Survivor) -> Iterator[str]:
 
 
 def objection(survivor: Survivor, told: Mapping[str, str]) -> str:
-    """Say why what another replica tells of itself speaks against a rescue; "": it does not."""
+    """Return why another replica's status forbids the rescue, or ""."""
     if told.get("coord_ensemble") != shown_number(survivor.configuration.ensemble):
         return ""
     if told.get("coord_serving") == "1":

@@ -1,4 +1,4 @@
-"""`coord restore FILE CONFIG.toml`: an ensemble that begins with a backup."""
+"""`coord restore FILE CONFIG`: founds a new ensemble from a backup."""
 
 import sys
 from contextlib import AbstractContextManager, nullcontext
@@ -30,7 +30,7 @@ def _source(file: str) -> AbstractContextManager[BinaryIO]:
 
 
 def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
-    """Restore a file, or a moment of a folder; return what the new ensemble begins with."""
+    """Restore a backup file, or one moment of a followed backup."""
     founding = NewEnsemble(
         config.id, config.members, config.super_digest or None, config.ttl, config.digest_algorithms
     )
@@ -65,7 +65,7 @@ def _warn_of(replay: Replay, moment: WantedState) -> None:
 
 
 def refuse_beside(config: Config) -> None:
-    """End where another replica of the file serves: this would be an ensemble of its own."""
+    """Exit if another replica of the configuration serves: a restore would split the ensemble."""
     own = tls_of_file(config)
     tls = own.context() if own is not None and own.ca is not None else tls_of_environment()
     for other in config.replicas:
@@ -87,18 +87,17 @@ def refuse_beside(config: Config) -> None:
 @click.option("--at", callback=in_epoch_ms, help="That of a time: 2026-12-20T10:30, in UTC.")
 @click.option("--zxid", callback=_zxid, help="That after the operation with this number.")
 def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
-    """Found a new ensemble with the backup in FILE; - for a pipe.
+    """Found a new ensemble from the backup in FILE (- for standard input).
 
-    FILE may be a folder of `coord backup --follow`: then the newest state that it has is restored,
-    or the one that --at or --zxid names.
+    FILE may be a folder of `coord backup --follow`. Its newest state is restored, unless --at or
+    --zxid selects another.
 
-    CONFIG is the file of one of its replicas, whose data folder is empty. Start that one with
-    `coord serve`, then the others, with empty folders too: they fetch the state, and vote when they
-    have it. Restore on one host only: each restore founds an ensemble of its own.
+    CONFIG configures one replica, whose data folder must be empty. Start that replica with `coord
+    serve`. Then start the others with empty folders: they fetch the state, and then vote. Restore
+    on one host only, because each restore founds a separate ensemble.
 
-    Exit status: 0 when all is there; 1 when FILE is no whole backup, the disk fails, or another
-    replica of CONFIG serves; 2 when the configuration or the data folder cannot be used, or FILE
-    does not have that moment, as behind a damaged log.
+    Exit status: 0 done; 1 FILE is damaged, the disk fails, or another replica of CONFIG serves; 2
+    CONFIG or the data folder cannot be used, or FILE lacks that moment, as after a damaged log.
     """
     own: Ends = {
         ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {fault}" for fault in e.faults)),

@@ -1,4 +1,4 @@
-"""What `coord history` and `coord config` share: show a difference, ask, then write."""
+"""Shows a diff, asks, and writes: the steps that `coord history` and `coord config` share."""
 
 import os
 import sys
@@ -22,7 +22,7 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Show the differen
 
 
 def show(heading: str, lines: Iterable[str] = ()) -> None:
-    """Print a heading, and the lines of a difference below it."""
+    """Print a heading with the lines of a diff below it."""
     told = [(visible(heading), None), *((f"    {each}", _COLOURS.get(each[0])) for each in lines)]
     has_colours = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     text = "\n".join(click.style(t, fg=c) if c and has_colours else t for t, c in told)
@@ -31,7 +31,7 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
 
 
 def confirm(question: str) -> None:
-    """End the command unless the user agrees."""
+    """Exit unless the user agrees."""
     sys.stdout.flush()
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     try:
@@ -50,9 +50,9 @@ def in_session(
     work: Callable[["Client"], Awaitable[Result]],
     refused: int = REFUSED,
 ) -> Result:
-    """Do some work in a session of its own, so that none is open while the user thinks.
+    """Run `work` in its own session, so that no session is open while the user decides.
 
-    An error ends the command with one line; `refused` is the exit status of a refusal.
+    An error exits with one line. `refused` is the exit status if the servers refuse.
     """
     import trio
 

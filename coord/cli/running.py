@@ -1,8 +1,7 @@
-"""What stays connected and runs another command: the ground of `coord lock`, `elect` and `watch`.
+"""The base of `coord lock`, `elect` and `watch`, which stay connected and run a child command.
 
-Signals are taken from the first moment on: they reach the command while one runs, and end all else,
-but for a SIGHUP that comes from no terminal (`hangups`).
-What goes wrong with the servers is said in one line, and in the exit status.
+While a child runs, signals are forwarded to it. At any other time they end this process, except a
+SIGHUP that is not a hang-up (see `hangups`).
 """
 
 import abc
@@ -28,33 +27,25 @@ FORWARDED: Final = tuple(
     for name in ("HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "BREAK")
     if hasattr(signal, f"SIG{name}")
 )
-"""Signals to this process that are meant for the child."""
-
 NOT_FOUND: Final = 127
-"""Exit status for a command that does not exist, as a shell's."""
-
 NOT_EXECUTABLE: Final = 126
-"""Exit status for a command that cannot be started, as a shell's."""
+"""These two are a shell's exit statuses for a command that cannot be started."""
 
 
 class Running(abc.ABC):
-    """One run of such a command."""
+    """One run of `coord lock`, `elect` or `watch`."""
 
     def __init__(self, hosts: str, path: str, command: Sequence[str]) -> None:
         self.hosts: Final = hosts
-        """The servers."""
         self.path: Final = path
-        """The znode that it is about."""
         self.command: Final = command
-        """What runs; empty: nothing."""
         self._child: Child | None = None
-        """What runs now."""
         self._status = 0
         self._has_hung_up: Callable[[], bool] = lambda: True
-        """Takes a SIGHUP, and tells whether it comes from the terminal; `main` knows better."""
+        """Handles a SIGHUP, and returns whether it was a hang-up. `main` replaces it."""
 
     def main(self) -> NoReturn:
-        """Run it, and end this process with the exit status."""
+        """Run, and exit with the status."""
         if self.command:
             refuse_missing(self.command)
         if (context := click.get_current_context(silent=True)) and unix.IS_HERE:
@@ -85,15 +76,14 @@ class Running(abc.ABC):
         return self._status
 
     def _settings(self) -> ClientConfig:
-        """Return how to connect."""
         return client_config(self.hosts)
 
     @abc.abstractmethod
     async def _work(self, zk: Client) -> None:
-        """Do what it is for."""
+        """Do the command's own work."""
 
     def _take(self, number: int) -> bool:
-        """Take a signal; return whether everything shall end at once."""
+        """Handle a signal. Return whether to exit at once."""
         if self._child is not None:
             self._child.signal(number)
             return False
@@ -101,7 +91,7 @@ class Running(abc.ABC):
         return True
 
     def _pass_on_reload(self) -> None:
-        """Let the child have a SIGHUP that comes from no terminal: it may be a service, too."""
+        """Forward a SIGHUP that is not a hang-up: the child may be a service too."""
         if self._child is not None:
             self._child.signal(unix.SIGHUP)
 
@@ -128,22 +118,22 @@ class Running(abc.ABC):
 
 
 def taken_signals() -> list[signal.Signals]:
-    """Return what is to be forwarded, less what whoever started us wants ignored, as `nohup`."""
+    """Return the signals to forward. Those that were ignored at the start (`nohup`) stay so."""
     return [each for each in FORWARDED if signal.getsignal(each) != signal.SIG_IGN]
 
 
 def refuse_missing(command: Sequence[str]) -> None:
-    """End this process, before anything is asked of servers, when there is no such program."""
+    """Exit if the program does not exist, before any server is asked."""
     if shutil.which(command[0]) is None:
         number = errno.EACCES if os.path.exists(command[0]) else errno.ENOENT
         sys.exit(start_failure(command, OSError(number, os.strerror(number))))
 
 
 class Child(Protocol):
-    """A command that runs, with all that it starts: see `groups` and, for Windows, `jobs`."""
+    """A running command with all its processes: see `groups` and, for Windows, `jobs`."""
 
     group: int
-    """By which number the guardian knows it."""
+    """The number by which the guardian signals it."""
 
     def __enter__(self) -> Self: ...
 
@@ -151,17 +141,17 @@ class Child(Protocol):
 
     @property
     def status(self) -> int | None:
-        """The exit status, 128 + n when signal n ended it; None while it runs."""
+        """The exit status, or 128 + n after signal n; None while the child runs."""
 
     @property
     def has_left_some(self) -> bool:
-        """Whether something runs, the child itself or what it started."""
+        """Whether any of its processes still runs."""
 
     def signal(self, number: int) -> None:
-        """Send a signal to all of it; nothing happens when all has ended."""
+        """Send a signal to all its processes."""
 
     async def wait(self) -> int:
-        """Return the exit status once it has ended."""
+        """Wait for the child, and return its exit status."""
 
 
 def start_child(

@@ -15,15 +15,15 @@ from coord.lazy import lasting_imports
 @click.option("--join", metavar="HOSTS", default="", help="the same as the key `join`")
 @log_options
 def serve(config: Path, join: str, log_level: str, log_format: str) -> None:
-    """Run one replica until SIGTERM or SIGINT, or until its terminal hangs up.
+    """Run one replica with the configuration CONFIG, until SIGTERM, SIGINT or a terminal hang-up.
 
-    A leader hands over first; a second signal ends it without. After logrotate's SIGHUP the
-    replica opens its log file and its certificates anew, and serves on.
+    A leader hands over before it stops; a second signal skips that. After logrotate's SIGHUP the
+    replica reopens its log file and certificates, and keeps serving.
 
-    With --join CONFIG names this replica alone: it asks a running ensemble who the others are.
+    With --join, CONFIG lists only this replica, which gets the members from a running ensemble.
 
-    Exit status: 0 after an orderly end, 2 for a configuration or a data folder that cannot be
-    used, 1 when the replica had to stop (a failed disk, damage that cannot be repaired).
+    Exit status: 0 clean shutdown; 1 the replica had to stop (a failed disk, or damage that it
+    cannot repair); 2 the configuration or the data folder cannot be used.
     """
     with lasting_imports():
         from coord.cli.serving import run_replica

@@ -1,6 +1,6 @@
-"""Where the replicas are, and how a command speaks to them: as a client, or by a four-letter word.
+"""How a command reaches the replicas: as a client, or with a four-letter word.
 
-The rest of coord is imported only where it is needed: `--help` does without Trio and the client.
+The rest of coord is imported inside functions, so that `--help` loads neither Trio nor the client.
 """
 
 import os
@@ -20,10 +20,8 @@ if TYPE_CHECKING:
 DEFAULT_HOSTS = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
 NOT_SET = "neither --hosts nor COORD_HOSTS is set"
 TIMEOUT_S = 2.0
-"""A replica that takes longer is reported as not answering."""
+"""The socket timeout for a four-letter word."""
 CONNECTED_WITHIN_S = 10.0
-"""A client without a session after this reports that no server answers."""
-
 NOT_KNOWN = (
     "not known: whether replica {} serves. Somebody at {} does not say how it is: set COORD_TLS_CA"
     " if it speaks TLS there, or be sure that it is stopped"
@@ -38,7 +36,7 @@ hosts_option = click.option(
 
 
 def is_guessed(hosts: str) -> bool:
-    """Whether these are the addresses of `coord dev`, taken because the user has named none."""
+    """Whether `hosts` is the default, because the user named none."""
     context = click.get_current_context(silent=True)
     source = None if context is None else context.get_parameter_source("hosts")
     is_default = source is click.core.ParameterSource.DEFAULT and hosts == DEFAULT_HOSTS
@@ -46,14 +44,14 @@ def is_guessed(hosts: str) -> bool:
 
 
 def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None, ip: str = "") -> str:
-    """The replica's answer; raises OSError when it does not answer.
+    """Send a four-letter word, and return the answer. Raises OSError.
 
-    ip: the one of the host's addresses that is meant; "": the first that takes the connection.
+    `ip` selects one of the host's addresses. By default the first that accepts is used.
     """
     with _connected(ip or host, port) as plain:
         connection = plain if tls is None else _encrypted(plain, host, tls)
         with connection:
-            # With five bytes a server that speaks TLS sees at once that this is none.
+            # The fifth byte lets a TLS server see at once that this is not TLS.
             connection.sendall(f"{word}\n".encode())
             parts = []
             while part := connection.recv(65536):
@@ -80,10 +78,10 @@ def _encrypted(plain: socket.socket, host: str, tls: ssl.SSLContext) -> socket.s
 def monitor(
     host: str, port: int, tls: ssl.SSLContext | None = None, ip: str = ""
 ) -> dict[str, str]:
-    """What a replica says of itself, as a dict without the prefix `zk_`; raises OSError.
+    """Return a replica's status, with keys that lack the prefix `zk_`. Raises OSError.
 
-    Texts included: `mntr` has only numbers. An older replica, which has all in `mntr`, takes the
-    word `tell` for nonsense and closes the connection.
+    `tell` includes texts, while `mntr` has only numbers. An older replica closes the connection on
+    `tell`, and has everything in `mntr`.
     """
     try:
         answer = ask(host, port, "tell", tls, ip)
@@ -95,9 +93,9 @@ def monitor(
 
 
 def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | None:
-    """What a replica says of itself; nothing where somebody else answers, None where nobody does.
+    """Return a replica's status; {} if something else answers; None if nothing does.
 
-    One may take clients in clear, or over TLS alone.
+    Tries without TLS first, then with it: a replica may accept only one of the two.
     """
     for way in dict.fromkeys((None, tls)):
         try:
@@ -111,13 +109,13 @@ def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | 
 
 
 def tls_of_environment() -> ssl.SSLContext | None:
-    """How to speak to replicas over TLS, by COORD_TLS_CA and the others; raises ValueError."""
+    """Return the TLS context from the COORD_TLS variables. Raises ValueError."""
     files = client_config(os.environ.get("COORD_HOSTS", DEFAULT_HOSTS)).tls
     return None if files is None else files.context()
 
 
 def tls_of_file(config: "Config") -> "Tls | None":
-    """How a replica speaks to the others as their client, as far as its own file tells."""
+    """Return the TLS settings with which a replica can be a client of the others."""
     from coord.client import Tls
 
     if config.tls_client_address is None:
@@ -126,20 +124,19 @@ def tls_of_file(config: "Config") -> "Tls | None":
 
 
 def shown(hosts: str) -> str:
-    """Return where servers are, for others to read: behind its "?" a URL may have a password."""
+    """Return the hosts for a message, without a URL's query, which may hold a password."""
     return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
 
 
 def printable(text: str) -> str:
-    """Return a text from elsewhere as it may go to a terminal: without control characters."""
+    """Replace control characters, so that foreign text is safe on a terminal."""
     return "".join(letter if letter.isprintable() else " " for letter in text)
 
 
 def client_config(hosts: str) -> "ClientConfig":
-    """Return the settings of a client of these servers; `hosts` may be a URL.
+    """Return the client's settings from `hosts`, which may be a URL, and from the environment.
 
-    What is not in it comes from COORD_SESSION_TIMEOUT, COORD_AUTH, COORD_TLS_CA and the others that
-    `ClientConfig.from_env` reads. Raises ClientConfigError, a ValueError, with all faults.
+    Raises ClientConfigError, a ValueError that lists all faults.
     """
     from coord.client import ClientConfig
 
@@ -148,7 +145,7 @@ def client_config(hosts: str) -> "ClientConfig":
 
 @asynccontextmanager
 async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
-    """Give a client with a session; raises trio.TooSlowError. The DNS does not use up the limit."""
+    """Open a session, or raise trio.TooSlowError. DNS look-ups do not count towards the limit."""
     import trio
 
     from coord.client import connect
@@ -162,7 +159,7 @@ async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
 
 
 def hosts_for_command(hosts: str) -> str:
-    """Return the servers for the environment of a command, which may use any client."""
+    """Return COORD_HOSTS for a child command, in a form that any ZooKeeper client can use."""
     from coord.client.config import for_any_client
 
     return for_any_client(hosts)

@@ -1,4 +1,4 @@
-"""What `coord serve` does: it runs one replica to its end, and says why it has ended."""
+"""Runs the replica for `coord serve`, and logs why it stopped."""
 
 import logging
 from collections.abc import Iterator
@@ -16,13 +16,12 @@ from coord.tasks.faults import described
 
 LOG = logging.getLogger(__name__)
 STOPPED: Final = 1
-"""Exit status of a replica that had to stop."""
 UNUSABLE: Final = 2
-"""Exit status of one that could not start with what it was given."""
+"""The exit statuses of a replica that had to stop, and of one that could not start."""
 
 
 def run_replica(path: Path, join: str) -> int:
-    """Run the replica to its end, say why it ended if it was not told to; the exit status."""
+    """Run the replica until it stops. Return the exit status."""
     try:
         config = joining(load(path), join)
     except ConfigError as error:
@@ -43,7 +42,7 @@ def run_replica(path: Path, join: str) -> int:
 
 
 def joining(config: Config, hosts: str) -> Config:
-    """Return the configuration of one who joins, if it is told so outside of its file."""
+    """Add `--join` to the configuration. Warn if the file lacks the key."""
     if hosts and not config.join:
         LOG.warning(
             'write join = "%s" into the file, too: started without it and with an empty folder, as'
@@ -54,14 +53,14 @@ def joining(config: Config, hosts: str) -> Config:
 
 
 async def _joined(config: Config) -> Config:
-    """Ask an ensemble who the others are; whoever need not ask needs no client, which is large."""
+    """Import the client, which is large, only if the replica has to ask for the members."""
     from coord.cli.joining import joined
 
     return await joined(config)
 
 
 def reasons(error: Exception) -> tuple[int, list[str]]:
-    """Return the exit status for what has ended a replica, and a line for each reason."""
+    """Return the exit status for the error that stopped a replica, and a line per cause."""
     faults = list(_single(error))
     lines = [
         str(each) if isinstance(each, StartError | StopError) else f"stopped by {described(each)}"
@@ -72,7 +71,7 @@ def reasons(error: Exception) -> tuple[int, list[str]]:
 
 
 def _single(error: Exception) -> Iterator[Exception]:
-    """The exceptions in a group of groups; nurseries make them."""
+    """Flatten the exception groups that nurseries raise."""
     if isinstance(error, ExceptionGroup):
         for each in error.exceptions:
             yield from _single(each)

@@ -1,10 +1,10 @@
-"""What may become of the entries of a log that are not committed: `coord status --explain`.
+"""`coord status --explain`: what may become of uncommitted entries.
 
-Each slot of the log is seen as write-once registers, with a register set for each epoch. Each
-replica tells the epoch whose history it has adopted, the epoch it has promised, where its log ends
-on the disk, and which its last entries are beyond what it knows to be committed. In the adopted
-epoch it holds its entries, in later ones before the promised one nil, for it stores nothing there
-any more; what it held before the adopted one, its history has taken up.
+Each slot of the log is shown as write-once registers, with one register set per epoch. A replica
+reports its adopted epoch, its promised epoch, the end of its log on disk, and its last uncommitted
+entries. Its register in the adopted epoch holds its entry. Its registers in later epochs, below the
+promised one, are nil, because it stores nothing there any more. Earlier epochs are unknown: the
+adopted history has replaced them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,33 +28,31 @@ SLOTS_SHOWN = 5
 ADOPTED = "coord_adopted_epoch"
 
 Row = Mapping[str, str]
-"""What a replica says of itself."""
 
 
 @frozen
 class LogSlot:
-    """One place of the log, or behind it, where voters append without the leader."""
+    """One index of the log, or an index past its end that has votes on the fast path."""
 
     index: int
-    """Of the entry."""
     epochs: tuple[int, ...]
-    """The register sets, ascending."""
+    """One per register set, ascending."""
     registers: tuple[dict[int, str], ...]
-    """Voter -> contents, for each of them."""
+    """For each epoch, each voter's register."""
     table: DecisionTable
-    """What a leader may conclude from them: epochs have one owner each."""
+    """What a leader may conclude, given that each epoch has one owner."""
     is_voted: bool = False
-    """The registers hold votes, each named by the first digits of its chain."""
+    """Whether the registers hold votes, each named by the first digits of its chain."""
 
     @property
     def names(self) -> list[str]:
-        """What the rows are called."""
+        """The row headings."""
         kind = "votes in" if self.is_voted else "epoch"
         return [f"{kind} {written(epoch)}" for epoch in self.epochs]
 
 
 def voted_slots(rows: Sequence[Row]) -> list[LogSlot]:
-    """Return the slots for which voters have voted, and of which nobody knows the outcome."""
+    """Return the slots that have votes but no known outcome."""
     voting = [row for row in rows if row.get("coord_quorums") and "coord_votes" in row]
     if not voting:
         return []
@@ -65,7 +63,7 @@ def voted_slots(rows: Sequence[Row]) -> list[LogSlot]:
     if quorums is None:
         return []
     epoch = max(int(row[ADOPTED]) for row in voting)
-    votes = {  # those of older epochs do not count
+    votes = {  # votes of older epochs do not count
         int(row["coord_replica"]): _by_index(row["coord_votes"])
         for row in voting
         if int(row[ADOPTED]) == epoch
@@ -124,7 +122,7 @@ def _slot(
 
 
 def _listed(quorums: Expression) -> QuorumTable | None:
-    """Return the minimal quorums, which are those of every epoch; None: they are too many."""
+    """Return the minimal quorums, the same for every epoch, or None if there are too many."""
     try:
         return QuorumTable(((0, tuple(minimal_quorums(quorums))),))
     except TooManyQuorumsError:
@@ -132,7 +130,6 @@ def _listed(quorums: Expression) -> QuorumTable | None:
 
 
 def _contents(row: Row, index: int, epoch: int) -> str:
-    """What a replica's register of this slot and epoch holds."""
     adopted, promised = int(row[ADOPTED]), int(row["coord_epoch"])
     if epoch < adopted:
         return UNKNOWN
@@ -151,25 +148,25 @@ def _voters(row: Row) -> list[int]:
 
 
 def _entries(row: Row) -> dict[int, int]:
-    """The epochs of the entries on its disk that it does not know to be committed, by index."""
+    """Map each uncommitted entry on a replica's disk to its epoch."""
     durable = int(row["coord_durable_index"])
     newest = _by_index(row.get("coord_newest", ""))
     return {index: int(epoch) for index, epoch in newest.items() if index <= durable}
 
 
 def _by_index(text: str) -> dict[int, str]:
-    """Read what a replica tells of some entries: "17:4e0e 18:a1b2"."""
+    """Parse "17:4e0e 18:a1b2"."""
     pairs = (item.split(":") for item in text.split())
     return {int(index): told for index, told in pairs}
 
 
 def written(epoch: int) -> str:
-    """An epoch as round and owner."""
+    """Format an epoch as its counter and its owner."""
     return f"{epoch >> 16}.{epoch >> 8 & 0xFF}"
 
 
 def print_slots(slots: Sequence[LogSlot]) -> None:
-    """Print each as a table of registers, with what can become of it."""
+    """Print each slot as a table of registers, with its outcome."""
     if not slots:
         print("no entry is known that is not committed")
     for slot in slots:
@@ -180,7 +177,7 @@ def print_slots(slots: Sequence[LogSlot]) -> None:
 
 
 def slot_record(slot: LogSlot) -> dict[str, object]:
-    """Return a slot for programs."""
+    """Return a slot for JSON."""
     return {
         "slot": slot.index,
         "epochs": [written(epoch) for epoch in slot.epochs],

@@ -38,23 +38,19 @@ def status(
 ) -> None:
     """Show every replica, and say what is wrong, what still works, and what to do.
 
-    A name with several addresses stands for each replica behind it.
+    A name with several addresses stands for every replica behind it. Without --hosts and
+    COORD_HOSTS, the command asks `coord dev` or else the ensemble of this host's replica. For TLS,
+    set COORD_TLS_CA and the other COORD_TLS variables, or write zks://HOSTS?tls_ca=FILE.
 
-    Without --hosts and COORD_HOSTS it asks `coord dev`, else the ensemble of this host's replica.
+    --explain shows the newest uncommitted slots of the log as registers, with a row per epoch and a
+    column per voter, and what each quorum decides. An entry is named by the epoch that proposed it;
+    - means that no entry can be stored there any more, _ that one can, ? unknown. Votes on the fast
+    path are shown likewise with the fast quorums, each named by the start of its checksum.
 
-    COORD_TLS_CA and the other COORD_TLS variables, or zks://HOSTS?tls_ca=FILE, are for replicas
-    that speak TLS.
-
-    With --explain, the newest uncommitted slots of the log as registers: a row for each epoch, a
-    column for each voter. An entry is named by the epoch in which it was proposed; - is where none
-    can be stored any more, _ where one can, ? what is not known. Then what each quorum decides.
-    Where voters append without the leader, their votes are shown likewise, each named by the first
-    digits of its checksum, with the fast quorums.
-
-    Exit status: 0 when all is well; 1 when a replica does not answer, or serves nobody, as without
-    a quorum; 2 for wrong usage; 3 when a disk is nearly full, so that writes are refused; 4 when a
-    vote is lost or away, though all who were asked serve. Of several, the first. Who asks a single
-    replica, as a health check does, hears only of that one: 0 or 1, unless with --strict.
+    Exit status, the first that applies: 0 all is well; 1 a replica does not answer or does not
+    serve, as without a quorum; 2 wrong usage; 3 a disk is nearly full, so writes are refused; 4 all
+    replicas asked serve, but a voter is away or has lost its vote. If you ask one replica, as a
+    health check does, the status is 0 or 1 unless you add --strict.
     """
     try:
         config = _config(hosts)
@@ -81,13 +77,12 @@ def status(
 
 
 def _config(hosts: str) -> ClientConfig:
-    """Read where the replicas are, and how to speak to them; a session's settings do not matter."""
+    """Read the addresses and the TLS settings. A session's settings do not matter here."""
     tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
     return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
 
 
 def _found_here(tls: ssl.SSLContext | None) -> tuple[ClientConfig, ssl.SSLContext | None]:
-    """Find whom to ask and how, and tell the user of that choice."""
     from coord.cli.own_host import hosts_here
 
     found = hosts_here(tls)
@@ -103,7 +98,7 @@ def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
 
 
 def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
-    """Print the table, and below it, where a terminal ends up, what matters most."""
+    """Print the table, and then the findings: the last lines are those that stay on screen."""
     console = Console(highlight=False, markup=False, emoji=False)
     if not console.is_terminal:
         console.width = TABLE_WIDTH
@@ -122,7 +117,7 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
 
 
 def _share_by_votes(rows: Sequence[Row]) -> str:
-    """Say how much was committed without the leader; "": nothing."""
+    """Say how much the fast path has committed; "" if nothing."""
 
     def total(name: str) -> int:
         return sum(int(row.get(f"coord_{name}_total", 0)) for row in rows)
@@ -167,5 +162,4 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
 
 
 def _epoch(epoch: int) -> str:
-    """An epoch as round and owner."""
     return f"{epoch >> 16} of {epoch >> 8 & 0xFF}"

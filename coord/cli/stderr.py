@@ -1,12 +1,9 @@
-"""Standard error of a replica: a line for each record of its log, as text or as JSON.
+"""Writes a replica's log to standard error: one line per record, as text or JSON.
 
-Rules:
-
-1. No replica waits for whoever reads its log. A thread writes; LINES_MAX lines wait for it, and of
-   what comes beyond only the number is written. A full pipe, or a disk that hangs or is full, costs
-   lines in the end; until then they wait for it.
-2. A record is one line of bounded length without control characters, whatever a client, another
-   replica or a file has put into it. Only the traceback that `--log-level debug` adds is longer.
+1. A replica never waits for the reader of its log. A thread writes, and up to LINES_MAX lines queue
+   for it while a pipe is full or a disk hangs or is full. Further lines are only counted.
+2. A record is one line of bounded length without control characters, whatever a client, a peer or a
+   file put into it. Only a traceback, at `--log-level debug`, is longer.
 3. Times are ISO 8601 with their zone.
 """
 
@@ -27,21 +24,18 @@ from typing import Any, Final
 import click
 
 LEVELS: Final = ("debug", "info", "warning", "error")
-"""The least grave records that are written."""
 FORMATS: Final = ("text", "json")
-"""How they are written."""
 LINES_MAX: Final = 1000
-"""Waiting at the most: more than a night has, some hundred kilobytes."""
+"""More than a normal night's log: a few hundred kilobytes."""
 CHARACTERS_MAX: Final = 2000
-"""Of one message; nothing that a replica has to say takes a quarter of that."""
+"""Per message. A replica's own messages take under a quarter of this."""
 LAST_LINES_S: Final = 1.0
-"""So long the end of a process waits for its last lines to be taken."""
+"""At exit, the process waits this long for its last lines to be written."""
 FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-"""What a full disk says. It may well be that of the data, and then the lines tell of that."""
+"""Writes to a full disk are retried: it may be the data's disk too, and the lines say so."""
 FULL_AGAIN_S: Final = 0.2
-"""Between two attempts to write to it."""
 PRIORITIES: Final = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}
-"""What systemd's journal calls the levels."""
+"""The levels of systemd's journal."""
 
 
 def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -69,7 +63,7 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @contextmanager
 def logging_to_stderr(level: str, form: str) -> Iterator[None]:
-    """Write all records of that level or above to standard error, in this block."""
+    """Log to standard error in this block."""
     handler = StandardError()
     handler.setFormatter(JsonLine() if form == "json" else TextLine())
     root = logging.getLogger()
@@ -96,10 +90,10 @@ def _time(record: logging.LogRecord) -> str:
 
 
 class TextLine(logging.Formatter):
-    """`2026-01-31T23:59:59.999+01:00 WARNING replica 1: …`; the reason of an end, `coord: …`."""
+    """`2026-01-31T23:59:59.999+01:00 WARNING replica 1: …`, or `coord: …` for a fatal error."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return a record as text; one of the audit log is JSON for whoever reads it."""
+        """Format a record. Audit records are always JSON."""
         if hasattr(record, "audit"):
             return _JSON.format(record)
         message = printable(record.getMessage())
@@ -143,7 +137,7 @@ class StandardError(logging.Handler):
         self._thread.start()
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return a record as it is to be written."""
+        """Format a record, with the journal's priority if needed."""
         line = super().format(record)
         priority = PRIORITIES.get(record.levelname, PRIORITIES["INFO"])
         return f"<{priority}>{line}" if self._is_journal else line
@@ -156,7 +150,7 @@ class StandardError(logging.Handler):
             self._lost += 1
 
     def close(self) -> None:
-        """Wait a moment until everything is written; once, though `logging` calls it again."""
+        """Wait briefly for the last lines. Wait only once, though `logging` calls this again."""
         if not self._is_closed:
             self._is_closed = True
             with suppress(Full):
@@ -173,7 +167,6 @@ class StandardError(logging.Handler):
                 _write(self._lost_lines())
 
     def _lost_lines(self) -> bytes:
-        """Say how many there were since this was said last."""
         lost, self._lost = self._lost, 0
         text = f"{lost} lines are lost: nobody took them from standard error"
         record = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
@@ -181,7 +174,7 @@ class StandardError(logging.Handler):
 
 
 def _is_journal() -> bool:
-    """Whether systemd's journal reads the lines: it takes their levels from what precedes them."""
+    """Whether systemd's journal reads the lines. It takes their levels from a prefix."""
     try:
         there = os.fstat(sys.stderr.fileno())
     except (AttributeError, OSError, ValueError):
@@ -190,13 +183,13 @@ def _is_journal() -> bool:
 
 
 def _write(line: bytes) -> None:
-    """Write a line at once where that is possible: replicas of one terminal share it.
+    """Write a line in one call if possible, because replicas may share a terminal.
 
-    Past Python's own buffer, whose lock would be held at the end of the process.
+    This bypasses Python's buffer, whose lock the thread might hold when the process exits.
     """
     try:
         descriptor = sys.stderr.fileno()
-    except (AttributeError, OSError, ValueError):  # there is none, or another in its place
+    except (AttributeError, OSError, ValueError):  # it is missing, or replaced by an object
         with suppress(AttributeError, OSError, ValueError):
             sys.stderr.write(line.decode())
         return
@@ -207,5 +200,5 @@ def _write(line: bytes) -> None:
             select.select([], [descriptor], [])
         except OSError as error:
             if error.errno not in FULL:
-                return  # nobody reads it any more: the replica goes on
+                return  # the reader is gone; the replica keeps running
             time.sleep(FULL_AGAIN_S)

@@ -1,7 +1,7 @@
-"""Which code runs here: its commit, and whether it is compiled, and from these very sources.
+"""Reports the running code's commit, and whether it is compiled from the current sources.
 
-Python imports a compiled module in place of its source. After a change to the source (a `git pull`
-that no installation follows) a process would run old modules among new ones, and nobody would know.
+Python imports a compiled module instead of its source. After a `git pull` without a new
+installation, a process would silently mix old modules with new ones.
 """
 
 import json
@@ -17,11 +17,10 @@ import coord
 
 PACKAGE: Final = Path(coord.__file__).resolve().parent
 COMMIT: Final = "commit.txt"
-"""The commit of which a package was built; the build wrote it."""
 COMPILED: Final = "compiled.json"
-"""By source (coord/...): the BLAKE2b digest of what was compiled; the build wrote it."""
+"""Maps each source (coord/...) to its BLAKE2b digest at build time."""
 NOT_COMPILED: Final = "not_compiled.txt"
-"""Why the build could not compile; there is none where COORD_PURE=1 asked for that."""
+"""Why the build could not compile; absent with COORD_PURE=1. The build writes all three files."""
 DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--abbrev=12")
 """As in .build/backend.py."""
 
@@ -34,9 +33,9 @@ def version(package: Path = PACKAGE) -> str:
 
 
 def commit(package: Path) -> str:
-    """Return the commit, with `-dirty` where files were changed since; "" where it is unknown.
+    """Return the commit, with `-dirty` if files have changed since, or "" if it is unknown.
 
-    In a checkout, as of an editable installation, it is the one that is checked out now.
+    In a checkout, such as an editable installation, this is the commit that is checked out now.
     """
     if (package.parent / ".git").exists():
         try:
@@ -51,7 +50,7 @@ def commit(package: Path) -> str:
 
 
 def why_not_compiled(package: Path = PACKAGE) -> str:
-    """Return what kept the build from compiling; "": nothing did."""
+    """Return why the build could not compile, or ""."""
     record = package / NOT_COMPILED
     return record.read_text(encoding="utf-8") if record.exists() else ""
 
@@ -68,7 +67,7 @@ def _python() -> str:
 
 
 def _compiled_files(package: Path) -> list[Path]:
-    """Every start of a replica looks, and `rglob` takes five times as long."""
+    """Uses `os.walk`: this runs at every start of a replica, and `rglob` is five times slower."""
     found: list[Path] = []
     for folder, folders, names in os.walk(package):
         folders[:] = (each for each in folders if each != "__pycache__")
@@ -77,7 +76,7 @@ def _compiled_files(package: Path) -> list[Path]:
 
 
 def outdated(package: Path = PACKAGE) -> list[str]:
-    """Return the modules whose compiled form is not that of the source beside it."""
+    """Return the modules whose source has changed since they were compiled."""
     record = package / COMPILED
     digests = json.loads(record.read_text()) if record.exists() else {}
     found = []

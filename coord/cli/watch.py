@@ -31,37 +31,31 @@ def watch(
     once: bool,  # noqa: FBT001
     fail: bool,  # noqa: FBT001
 ) -> None:
-    """Print the data of the znode PATH at once and after each change, or run COMMAND instead.
+    """Print the data of the znode PATH now and after each change, or run COMMAND each time.
 
-    Changes that come faster than they are handled melt into one; the last is always handled. A
-    znode that is missing is a state, too.
+    If changes come faster than they are handled, some are skipped, but never the last. A missing
+    znode counts as a state too.
 
-    COMMAND gets the data on its standard input, and in its environment COORD_WATCH_PATH,
-    COORD_WATCH_EXISTS (1 or 0), COORD_WATCH_VERSION and COORD_WATCH_ZXID (of the change; empty
-    while the znode is missing), and COORD_HOSTS. The next one starts after it has ended.
+    COMMAND gets the data on standard input. Its environment has COORD_HOSTS, COORD_WATCH_PATH,
+    COORD_WATCH_EXISTS (1 or 0), and the change's COORD_WATCH_VERSION and COORD_WATCH_ZXID (empty
+    while the znode is missing). Only one COMMAND runs at a time.
 
-    Exit status: with --once and --fail that of the last COMMAND; 69 when no server answers, 1 when
-    the servers refuse, 2 for wrong usage, 128 + n after signal n, which COMMAND gets as well.
-    SIGHUP counts only when the terminal hangs up; any other one opens the log file anew.
+    Exit status: with --once or --fail, that of the last COMMAND; 1 the servers refuse; 2 wrong
+    usage; 69 no server answers; 128 + n after signal n, which COMMAND gets too. SIGHUP ends the
+    watch only if the terminal hangs up; otherwise it reopens the log file.
     """
     Watching(hosts, path, command, as_json=as_json, once=once, fail=fail).main()
 
 
 def _scratch() -> IO[bytes]:
-    """Return a file for the data of one state: in memory, for there may be no writable folder."""
+    """Return a temporary file, in memory if possible: there may be no writable folder."""
     if hasattr(os, "memfd_create"):
         return open(os.memfd_create("coord-watch"), "w+b")
     return tempfile.TemporaryFile()
 
 
 class Watching(Running):
-    """One run of `coord watch`.
-
-    command: what runs for each state; empty: the state is printed.
-    as_json: whether it is printed as JSON.
-    once: whether the first state is the last.
-    fail: whether to end when the command fails.
-    """
+    """One run of `coord watch`."""
 
     def __init__(
         self,
@@ -78,7 +72,6 @@ class Watching(Running):
         self._once = once
         self._fail = fail
         self._signal = 0
-        """The signal that ended it; 0: none."""
 
     async def run(self) -> int:
         """Return the exit status."""
@@ -91,7 +84,7 @@ class Watching(Running):
         return super()._take(number)
 
     def _pass_on_reload(self) -> None:
-        """Pass on nothing: the signal would end the command, and leave a change half handled."""
+        """Forward nothing: SIGHUP would end the command with a change half handled."""
 
     async def _work(self, zk: Client) -> None:
         async for state in zk.watch(self.path):
@@ -107,7 +100,6 @@ class Watching(Running):
                 return
 
     async def _handle(self, state: Znode | None) -> None:
-        """Run the command for one state."""
         with _scratch() as data:
             data.write(b"" if state is None else state.data)
             data.seek(0)

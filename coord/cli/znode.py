@@ -1,4 +1,4 @@
-"""How a znode is shown: its data as it is, its Stat as zkCli.sh writes it, both as JSON."""
+"""Formats a znode's data and Stat, as text in zkCli.sh's style or as JSON."""
 
 import base64
 import sys
@@ -9,7 +9,7 @@ from coord.difference import visible
 
 
 def for_terminal(data: bytes) -> bytes:
-    """Return data for standard output: as it is, but on a terminal with escape codes as text."""
+    """Escape control characters if standard output is a terminal; else return the data as is."""
     if not sys.stdout.isatty():
         return data
     lines = data.decode(errors="backslashreplace").replace("\r\n", "\n").split("\n")
@@ -17,7 +17,7 @@ def for_terminal(data: bytes) -> bytes:
 
 
 def print_data(data: bytes) -> None:
-    """Write data, and a line end."""
+    """Write data and a newline."""
     sys.stdout.flush()
     sys.stdout.buffer.write(for_terminal(data) + b"\n")
     sys.stdout.buffer.flush()
@@ -49,7 +49,7 @@ def stat_record(stat: Stat) -> dict[str, Any]:
 
 
 def stat_text(stat: Stat) -> list[str]:
-    """Return the lines of a Stat as zkCli.sh writes it, with times after ISO 8601."""
+    """Return a Stat's lines as zkCli.sh prints them, but with ISO 8601 times."""
     words: dict[str, Any] = stat_record(stat)
     for name in ("cZxid", "mZxid", "pZxid", "ephemeralOwner"):
         words[name] = f"0x{words[name]:x}"

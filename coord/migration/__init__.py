@@ -1,1 +1,1 @@
-"""Moving a living ZooKeeper into an ensemble of coord, without a pause for its clients."""
+"""Moves a running ZooKeeper's znodes and clients to coord without downtime."""

@@ -1,4 +1,4 @@
-"""Who is connected to the old ensemble past the relay, as its servers answer the word `cons`."""
+"""Finds the old ensemble's clients that bypass the relay, with the four-letter word `cons`."""
 
 import re
 from collections.abc import Callable, Collection, Sequence
@@ -48,7 +48,7 @@ class Census:
         return attrs.evolve(self, connections=others)
 
     def described(self, owner: int = 0) -> list[str]:
-        """Name the clients in a few phrases. `owner`: a session that is of most interest."""
+        """Describe the clients in a few phrases. The session `owner` is named first."""
         groups: dict[str, list[OldConnection]] = {"owner": [], "writing": [], "connected": []}
         for each in self.connections:
             doing = "writing" if each.has_written else "connected"
@@ -65,28 +65,28 @@ class Census:
 
 
 class Bypassers:
-    """Names the clients of the old ensemble that do not come through the relay."""
+    """Reports the old ensemble's clients that bypass the relay."""
 
     def __init__(
         self, servers: Sequence[Place], own: Client, door: RemoteRelay, say: Callable[[str], None]
     ) -> None:
-        """`own`: the client with which this command reads the old ensemble."""
+        """`own` is this command's client of the old ensemble."""
         self._servers = servers
         self._own = own
         self._door = door
         self._say = say
 
     async def census(self) -> Census:
-        """Ask the old servers who they are."""
+        """Ask the old servers for these clients."""
         found = await take_census(self._servers)
         return found.without({self._own.session.id, *await self._door.own_sessions()})
 
     async def tell(self, sentence: str, owner: int = 0) -> None:
-        """Say what one of them has done, and who they are."""
+        """Print a sentence, followed by these clients."""
         self._say("; ".join([sentence, *(await self.census()).described(owner)]))
 
     async def keep_telling(self) -> None:
-        """Say who has yet to come, after each change: a seldom writer stops no switch."""
+        """Print these clients after each change, because a rare writer does not block a switch."""
         told = None
         while True:
             found = await self.census()
@@ -120,7 +120,7 @@ async def take_census(servers: Sequence[Place]) -> Census:
         answers = await _cons_of_each(*server)
         for answer in answers.values():
             found.update((each.session, each) for each in connections_in(answer))
-        # Else it is nothing, or the sentence of a refusal.
+        # A list starts with white space; a refusal does not.
         tells = {ip: answer.startswith((" ", "\n")) for ip, answer in answers.items()}
         ips = names.served_family(tells)
         silent.extend(

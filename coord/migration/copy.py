@@ -1,10 +1,10 @@
-"""A copy of a living tree in another ensemble, kept up to date.
+"""Copies a changing tree from a source ensemble to a target, and keeps the copy up to date.
 
-The client's mirror has the source's znodes as they were at one moment after the other. What differs
-from one to the next is placed in the target, Stats included. The ACL of a znode is read when its
-Stat says that it is another one; no watch tells of that, so `look` is for those.
+The client's mirror holds consistent states of the source. The difference between one state and the
+next is written to the target, including Stats. A znode's ACL is read when its Stat shows a new one.
+No watch fires for an ACL change, so `look` rescans the tree.
 
-Ephemeral znodes are left out as long as their sessions are the source's: `adopt` brings them.
+Ephemeral znodes are left out until `adopt`, which gives them owners in the target.
 """
 
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
@@ -33,75 +33,71 @@ from coord.wire.requests import (
 )
 
 AT_ONCE: Final = 1000
-"""So many requests are under way."""
 ROUNDS: Final = 10
 FEW: Final = 200
-"""So many operations are carried over in no time."""
+"""A backlog below this many operations is copied almost at once."""
 MASK: Final = ":x"
-"""What a server shows for the hash of a password to who may not see it."""
+"""What a server shows instead of a password hash that the client may not see."""
 _NULL: Final = (-1).to_bytes(4, signed=True)
 
 
 @attrs.frozen
 class KeptAcl:
-    """What is known of a znode besides its data and its Stat."""
+    """A copied znode's ACL, valid for one incarnation (`czxid`) and one `aversion`."""
 
     czxid: int
-    """Which one of its path it is."""
     aversion: int
-    """Which ACL it is."""
     acl: tuple[Acl, ...]
-    """The ACL."""
 
 
 class Copy:
-    """The copy of one ensemble in another one."""
+    """The copy of the source's tree in the target."""
 
     def __init__(self, source: Client, target: Client, advance: Callable[[int, int], None]) -> None:
-        """`advance` is told how many znodes of how many are there, while many are on their way."""
-        # No operations of a client: they would not show all, nor place anything.
+        """`advance` takes the progress of a large transfer."""
+        # Raw requests: the client's methods hide null data, and cannot write Stats.
         self._source, self._target = source._requests, target._requests  # noqa: SLF001
         self._feed = Feed(self._source, "/")
         self._changed: set[str] = set()
         self._feed.mirror.changed = self._changed
         self._missed: set[str] = set()
-        """What was deleted, or made anew, while it was carried over: to be looked at again."""
+        """Znodes that were deleted or recreated during their transfer, to be copied again."""
         self._unsent: dict[str, str] = {}
-        """What no request can carry, and why."""
+        """Znodes that fit into no request, with the reason."""
         self._kept: dict[str, KeptAcl] = {}
         self._adopted: list[str] = []
-        """The ephemeral znodes that were brought, or begun to be."""
+        """The ephemeral znodes that `adopt` has copied, or tried to."""
         self._advance = advance
         self._is_busy = True
         self.zxid = 0
-        """All that the source did up to this operation is there."""
+        """The target has all of the source's operations up to this one."""
         self.last_changed: list[str] = []
-        """The znodes that were carried over last; whoever wants to see the next ones clears it."""
+        """The paths of the last transfer that had any. The caller may clear it."""
 
     @property
     def znodes(self) -> Mapping[str, Znode]:
-        """The source's znodes, as they were when they were carried over last."""
+        """The source's znodes in the mirror."""
         return self._feed.mirror.nodes.znodes
 
     @property
     def source_zxid(self) -> int:
-        """The newest operation that is known of."""
+        """The source's newest known zxid."""
         return self._source.loop.zxid
 
     @property
     def target_zxid(self) -> int:
-        """The newest operation there that is known of: all that was carried over is not newer."""
+        """The target's newest known zxid, which covers everything copied so far."""
         return self._target.loop.zxid
 
     @property
     def behind(self) -> int:
-        """How many operations of the source are known of, and not carried over."""
+        """The number of the source's known operations that are not copied yet."""
         is_done = self._feed.mirror.is_current and not (self._changed or self._is_busy)
         return 0 if is_done else max(1, self.source_zxid - self.zxid)
 
     @property
     def fault(self) -> str:
-        """What cannot be carried over, in a sentence; empty: nothing. Any thread may ask."""
+        """A sentence on the znodes that cannot be copied, or "". Safe in any thread."""
         unsent = self._unsent.copy()
         if not unsent:
             return ""
@@ -109,21 +105,22 @@ class Copy:
         return f"{len(unsent)} znodes cannot be carried over, as {path}: {unsent[path]}"
 
     async def check_target(self) -> None:
-        """Raise Unimplemented where it is none of coord's, and NoAuth where it refuses copies."""
+        """Raise Unimplemented if the target is not coord, or NoAuth if it refuses the copy."""
         nothing = PlaceRequest("/zookeeper/", b"", (), b"", 0, 0)
         await self._ask(self._target, [Pending(OpCode.PLACE, nothing)], passes=BadArguments.code)
 
     async def follow(self) -> None:
-        """Carry over what changes, for ever."""
+        """Copy changes until cancelled."""
         while True:
             await self._feed.advance(self._feed.mirror.published)
             await self.carry_over()
 
     async def late_changes(self) -> AsyncGenerator[set[str], None]:
-        """Yield the znodes that clients change at the source from now on; carry nothing over.
+        """Yield the znodes that clients change in the source from now on, without copying them.
 
-        The source deletes ephemeral znodes by itself, and then containers, which no Stat tells from
-        other parents. So a deletion counts only for a persistent znode that has never had a child.
+        The source itself deletes ephemeral znodes, and then containers, whose Stats look like those
+        of other parents. So a deletion counts only for a persistent znode that has never had a
+        child.
         """
         zxid, stats = self.zxid, ((path, znode.stat) for path, znode in self.znodes.items())
         leaves = {path for path, stat in stats if not (stat.ephemeral_owner or stat.cversion)}
@@ -139,10 +136,7 @@ class Copy:
             await self._feed.advance(seen)
 
     async def look(self) -> None:
-        """Look at every znode, and carry over what is new; clients may go on meanwhile.
-
-        Also finds what has another ACL, which makes no event.
-        """
+        """Scan all znodes and copy what is new, including ACLs. Clients may keep writing."""
         if self.zxid:
             self._feed.mirror.begin()
         while not self._feed.mirror.is_visited:
@@ -150,7 +144,7 @@ class Copy:
         await self.carry_over()
 
     async def come_close(self) -> None:
-        """Carry over what has changed meanwhile, until that is little."""
+        """Copy recent changes until the backlog is small."""
         mirror = self._feed.mirror
         for _ in range(ROUNDS):
             seen = mirror.published
@@ -161,9 +155,9 @@ class Copy:
                 return
 
     async def catch_up(self, changed_acls: Iterable[str] = ()) -> None:
-        """Carry over all that the source has done before this call, when nobody writes any more.
+        """Copy everything that the source did before this call. Clients must have stopped writing.
 
-        changed_acls: of these znodes, which no event has named.
+        `changed_acls` names the znodes whose ACLs have changed, since no event does.
         """
         await self._source.sync()
         for path in changed_acls:
@@ -173,7 +167,7 @@ class Copy:
         await self.carry_over()
 
     def owners(self) -> dict[int, str]:
-        """Return the sessions that own ephemeral znodes, each with one of them."""
+        """Map each session that owns ephemeral znodes to one of them."""
         found = {znode.stat.ephemeral_owner: path for path, znode in self.znodes.items()}
         return {owner: path for owner, path in found.items() if owner}
 
@@ -183,7 +177,7 @@ class Copy:
         return {hash_size(who.id or "") for who in ids if who.scheme == "digest"} - {0}
 
     async def adopt(self, sessions: Mapping[int, int]) -> int:
-        """Bring the ephemeral znodes, each to the session that its owner has in the target."""
+        """Copy the ephemeral znodes. `sessions` maps their owners to sessions in the target."""
         there = {
             path: znode._replace(
                 stat=znode.stat._replace(ephemeral_owner=sessions[znode.stat.ephemeral_owner])
@@ -198,7 +192,7 @@ class Copy:
         return len(there)
 
     async def disown(self) -> None:
-        """Take the ephemeral znodes away again: their owners stay with the source."""
+        """Undo `adopt`: the owners stay with the source."""
         adopted, self._adopted = self._adopted, []
         await self._ask(
             self._target,
@@ -221,14 +215,14 @@ class Copy:
         return sorted({*parents, *masked})
 
     async def carry_over(self) -> None:
-        """Make the target what the mirror is; a cancellation waits until that is done."""
+        """Write the mirror's changes to the target. Cancellation waits until that is done."""
         with trio.CancelScope(shield=True):
             await self._carry_over()
 
     async def _carry_over(self) -> None:
         self._is_busy = True
         zxid, paths = self._feed.mirror.zxid, sorted(self._changed)
-        self._changed.clear()  # replies go on to tell of more meanwhile
+        self._changed.clear()  # replies add new changes while this method waits
         self.last_changed = paths or self.last_changed
         there, gone = {}, []
         for path in paths:
@@ -252,13 +246,13 @@ class Copy:
         self.zxid, self._is_busy = zxid, False
 
     async def _place_parents(self, paths: Iterable[str]) -> None:
-        """Place those once more whose children came or went: that has changed their Stats."""
+        """Rewrite the parents, whose Stats changed when these children were created or deleted."""
         parents = dict.fromkeys(map(parent_of, paths))
         known = ((path, self.znodes.get(path)) for path in parents if path in self._kept)
         await self._place({path: znode for path, znode in known if znode is not None})
 
     async def _read_acls(self, there: Mapping[str, Znode]) -> None:
-        """Read the ACLs that are not known; what is gone meanwhile will be told."""
+        """Read the ACLs that are new or changed. A znode that is gone is copied again later."""
         asked = {
             path: Pending(OpCode.GET_ACL, GetAclRequest(path))
             for path, znode in there.items()
@@ -277,7 +271,7 @@ class Copy:
         return kept is not None and (kept.czxid, kept.aversion) == (stat.czxid, stat.aversion)
 
     async def _place(self, there: Mapping[str, Znode]) -> None:
-        """Place znodes, parents first."""
+        """Write znodes to the target, parents first."""
         nulls = await self._nulls(there)
         asked = {
             path: Pending(OpCode.PLACE, self._placed(path, znode, is_null=path in nulls))
@@ -296,7 +290,7 @@ class Copy:
                     self._unsent[path] = str(error)
 
     async def _nulls(self, there: Mapping[str, Znode]) -> set[str]:
-        """Return which of the znodes without data hold null: the mirror does not tell."""
+        """Return the empty znodes whose data is null. The mirror cannot tell null from empty."""
         asked = {
             path: Pending(OpCode.GET_DATA, GetDataRequest(path, watch=False))
             for path, znode in there.items()
@@ -321,7 +315,7 @@ class Copy:
         )
 
     async def _ask(self, calls: Calls, requests: Sequence[Pending], passes: int = 0) -> None:
-        """Have requests answered, which may be sent twice; raise errors but the one that passes."""
+        """Send idempotent requests until each has a reply. Raise every error except `passes`."""
         for start in range(0, len(requests), AT_ONCE):
             left = requests[start : start + AT_ONCE]
             while left:

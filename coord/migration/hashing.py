@@ -1,8 +1,8 @@
-"""What the old ensemble hashes passwords with, and the same for the new one.
+"""Finds the old ensemble's digest algorithm, and sets it in the new ensemble.
 
-ZooKeeper tells no client its algorithm. But it replaces the scheme `auth` in an ACL by the hash of
-the client's password. So a client with a throwaway password creates one ephemeral znode, and reads
-its ACL. The znode lies below /zookeeper, where it changes no Stat that is copied.
+ZooKeeper does not report its algorithm. But it replaces the scheme `auth` in an ACL with the hash
+of the client's password. So a client with a throwaway password creates one ephemeral znode and
+reads its ACL. The znode is below /zookeeper, where it changes no Stat that is copied.
 """
 
 from collections.abc import Collection
@@ -19,11 +19,11 @@ from coord.wire.requests import ReconfigRequest
 PROBED_S: Final = 10.0
 ATTEMPTS: Final = 150
 ASK_AGAIN_S: Final = 0.2
-"""While another change of the new ensemble is not over."""
+"""The pause while another change of the new ensemble is in progress."""
 
 
 async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
-    """Return the algorithms of an ensemble; None if it does not let that be tried.
+    """Return an ensemble's algorithms, or None if it refuses the probe.
 
     Raises ValueError for an algorithm that coord lacks.
     """
@@ -31,7 +31,7 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
     credential, path = f"{user}:{token_hex(16)}".encode(), f"/zookeeper/{user}"
     try:
         with trio.fail_after(PROBED_S):
-            async with connect(source) as zk:  # its own session: a refused password ends that
+            async with connect(source) as zk:  # a separate session: a refused password would end it
                 await zk.add_auth("digest", credential)
                 await zk.create(path, b"", [Acl(Permission.ALL, Id("auth", ""))], ephemeral=True)
                 acl, _ = await zk.get_acls(path)
@@ -47,9 +47,9 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
 
 
 async def hash_alike(target: Client, probed: Algorithms | None, sizes: Collection[int]) -> str:
-    """Let the new ensemble accept the old one's passwords; return what that changed, if anything.
+    """Make the new ensemble accept the old one's passwords. Describe the change, or return "".
 
-    `sizes`: of the hashes in the ACLs, which decide if nothing was probed. Raises ValueError.
+    If the probe failed, the `sizes` of the hashes in the ACLs decide. Raises ValueError.
     """
     nothing = ReconfigRequest(None, None, None, -1)
     now = (await alter(target, nothing, is_trial=True)).digest_algorithms

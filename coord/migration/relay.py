@@ -1,17 +1,17 @@
-"""The door through which clients reach the old ensemble, and from one moment on the new one.
+"""The relay: a proxy that leads clients to the old ensemble, and after the switch to the new one.
 
-Clients are given its address instead of the old servers', one after the other: each reconnects, and
-keeps its session, for behind the door is the same ensemble as before. When all have come, the door
-is shut for a moment, and leads to the new ensemble after that. Who comes back with a session of the
-old one gets the session that took its place: the greeting is changed for that.
+The operator points the clients at the relay one by one. Each reconnects and keeps its session,
+because it still reaches the old ensemble. For the switch the relay shuts briefly, then opens to the
+new ensemble. If a client returns with an old session, the relay rewrites its handshake to name the
+session that replaced it.
 
-Curator, and whoever else follows the members of the ensemble in /zookeeper/config, would go on to
-the old servers past the door, and stay there. So as long as it leads to them, that znode seems
-empty, as it is where a server stands alone.
+Curator and other clients that follow the members in /zookeeper/config would connect straight to the
+old servers and stay there. So until the switch the relay shows that znode as empty, as a standalone
+server does.
 
-    SOURCE -> SHUT -> TARGET        or back to SOURCE, when the new ensemble is not to take over
+    SOURCE -> SHUT -> TARGET        or back to SOURCE if the switch fails
 
-Source: ConnectRequest and ConnectResponse in zookeeper.jute; both ways, these are the first frames.
+Source: ConnectRequest and ConnectResponse in zookeeper.jute, the first frame in each direction.
 """
 
 import itertools
@@ -34,14 +34,14 @@ from coord.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
 
 PIECE_BYTES: Final = 64 << 10
 GREETING_BYTES_MAX: Final = 1024
-"""What begins with a greater length is a word of four letters."""
+"""A greater length is really a four-letter word."""
 REQUEST_BYTES_MAX: Final = 64 << 20
-"""More than any server takes: it is theirs to refuse what is too long."""
+"""More than any server accepts, so that the server refuses a long request, not the relay."""
 DIALLED_S: Final = 3.0
 GREETED_S_MIN: Final = 1.0
-"""At least so long a server has to answer a greeting, however short the session."""
+"""A server gets at least this long for the handshake, however short the session timeout."""
 BEGUN_S: Final = 0.5
-"""After so long without a session of one server the next one is asked, too."""
+"""If a server opens no session in this time, the next server is asked too."""
 ATTEMPTS_MIN: Final = 3
 """One name may stand for several servers."""
 _SET_ACL: Final = int(OpCode.SET_ACL).to_bytes(4)
@@ -50,11 +50,10 @@ _MEMBERS: Final = jute.encode(GetDataRequest("/zookeeper/config", watch=False))[
 _EMPTY: Final = jute.encode(GetDataRequest("/zookeeper/quota", watch=False))[:-1]
 _BODY_AT: Final = 8
 _ERROR: Final = slice(12, 16)
-"""In a reply."""
 _WANTS_TO_OWN: Final = jute.encode(RequestHeader(1, OpCode.CREATE)) + jute.encode(
     CreateRequest("/zookeeper", b"", (Acl(1, Id("world", "anyone")),), CreateFlag.EPHEMERAL)
 )
-"""Is there already; but a session that one replica knows alone is one of the ensemble then."""
+"""Fails with NodeExists, but upgrades a local session to a global one first."""
 _BROKEN: Final = (
     OSError,
     trio.BrokenResourceError,
@@ -66,32 +65,29 @@ _BROKEN: Final = (
 
 T = TypeVar("T")
 Place = tuple[str, int]
-"""Host and port."""
 
 
 class NobodyAnswers(Exception):  # noqa: N818 - says what is wrong
-    """None of the servers takes a connection."""
+    """No server accepts the connection."""
 
 
 @attrs.define
 class Greeted:
-    """A session of the old ensemble, as its client was told of it."""
+    """A session of the old ensemble, as seen in its handshake."""
 
     password: bytes | None
-    """What resumes it."""
     timeout_ms: int
-    """How long it outlives its client."""
     heard_at: float
-    """When that said something last, by Trio's clock."""
+    """When its client last sent something, by Trio's clock."""
 
     @property
     def is_over(self) -> bool:
-        """Whether the old ensemble may have ended it, which may be stopped by now."""
+        """Whether it may have expired. The old ensemble cannot be asked: it may be stopped."""
         return trio.current_time() - self.heard_at >= self.timeout_ms / 1000
 
 
 class ClientRelay:
-    """The door."""
+    """Forwards client connections to one of the two ensembles."""
 
     def __init__(self, source: Sequence[Place], target: Sequence[Place]) -> None:
         self._source = itertools.cycle(source)
@@ -102,17 +98,17 @@ class ClientRelay:
         self._opened = trio.Event()
         self._opened.set()
         self._cuts: dict[trio.CancelScope, tuple[int, Greeted] | None] = {}
-        """What ends each connection, and its session, once there is one."""
+        """Each connection's cancel scope, with its session after the handshake."""
         self.sessions: dict[int, Greeted] = {}
-        """Those of the old ensemble that were connected here when the door was shut."""
+        """The old sessions that were connected when the relay was shut."""
         self.moved: dict[int, ConnectResponse] = {}
-        """Which of the new one's took their places, where there is something that they own."""
+        """The new session for each old one that owns ephemeral znodes."""
         self.changed_acls: set[str] = set()
-        """The znodes whose ACLs were changed through here."""
+        """The znodes whose ACLs were changed through the relay."""
         self._found_nobody = False
 
     def take_found_nobody(self) -> bool:
-        """Tell whether a client was closed since the last call, for no server took it."""
+        """Return whether a client was dropped for lack of a server since the last call."""
         found_nobody, self._found_nobody = self._found_nobody, False
         return found_nobody
 
@@ -122,12 +118,12 @@ class ClientRelay:
         return len(self._cuts)
 
     async def own_sessions(self) -> set[int]:
-        """Return the sessions that are connected here, or were when the door was shut."""
+        """Return the sessions that are connected, or were when the relay was shut."""
         await trio.lowlevel.checkpoint()
         return {*self.sessions, *dict(filter(None, self._cuts.values()))}
 
     async def shut(self) -> None:
-        """Cut all connections, and let nobody through; nothing passes any more when it returns."""
+        """Cut all connections, and make new ones wait. After the return, nothing passes."""
         self._opened = trio.Event()
         self.sessions = dict(filter(None, self._cuts.values()))
         while self._cuts:
@@ -136,13 +132,13 @@ class ClientRelay:
             await trio.lowlevel.checkpoint()
 
     async def open(self, *, to_target: bool, zxid: int = 0) -> None:
-        """Let everybody through again, to servers that have come as far as this operation."""
+        """Let clients through again, but only to servers that have reached `zxid`."""
         self._leads_to_target, self._zxid = to_target, zxid
         self._opened.set()
         await trio.lowlevel.checkpoint()
 
     async def serve(self, client: trio.abc.Stream) -> None:
-        """Take a client to where it belongs, until one of the two ends it."""
+        """Forward one connection until either side closes it."""
         async with client:
             await self._opened.wait()
             with trio.CancelScope() as cut, suppress(*_BROKEN):
@@ -155,9 +151,9 @@ class ClientRelay:
                     del self._cuts[cut]
 
     async def begin_session(self, timeout_ms: int) -> ConnectResponse:
-        """Begin a session that may own znodes there, for a client that is still to come.
+        """Open a global session in the new ensemble, for a client that will resume it.
 
-        Any server will do: the new ensemble can take over while one of them does not serve.
+        Any server will do, so the switch works even while one of them does not serve.
         """
         begun: list[ConnectResponse] = []
 
@@ -168,7 +164,7 @@ class ClientRelay:
             over.set()
 
         async with trio.open_nursery() as nursery:
-            # Nobody needs it later: all go on with the old ensemble then, see `Switch`.
+            # After half the timeout `Switch` gives up, and the session is of no use.
             nursery.cancel_scope.deadline = trio.current_time() + timeout_ms / 2000
             for _ in range(self._size):
                 over = trio.Event()
@@ -207,15 +203,15 @@ class ClientRelay:
     async def _greet(
         self, client: trio.abc.Stream, server: trio.abc.Stream, greeting: bytes
     ) -> tuple[int, Greeted]:
-        """Exchange the first frames, with which a client gets its session; return that."""
+        """Forward the handshake, and return the client's session."""
         request = jute.decode(ConnectRequest, greeting)[0]
         if self._leads_to_target:
             request = self._translated(request)
-        # What a client wrote in the old ensemble came over among much else: a replica that is
-        # behind may have the zxid of that write already, and not what was written.
+        # Ask for a server that has the whole copy. A lagging replica may have reached the zxid of
+        # the client's last write in the old ensemble, and still lack that write.
         seen, began = max(request.last_zxid_seen, self._zxid), trio.current_time()
         greeting = jute.encode(attrs.evolve(request, last_zxid_seen=seen))
-        # A client that knows all servers waits so long for one of them. This one knows one address.
+        # A client that knew all servers would wait this long for one. This client knows only us.
         with trio.fail_after(max(GREETED_S_MIN, request.timeout_ms / 1000 / self._size)):
             await server.send_all(encode_frame(greeting))
             answer = await _frame(server)
@@ -224,12 +220,12 @@ class ClientRelay:
         return response.session_id, Greeted(response.password, response.timeout_ms, began)
 
     def _translated(self, request: ConnectRequest) -> ConnectRequest:
-        """Ask for the session that took the place of one of the old ensemble.
+        """Rewrite a handshake to resume the session that replaced an old one.
 
-        One that owned nothing has none, and begins a new one: for its client that is the same. But
-        who was away when the door was shut may have lost what it held, and is to hear so. So is who
-        was silent for so long that its session ended, perhaps just before or while nobody was
-        served.
+        A session that owned nothing has no replacement. It gets a new session, which is the same to
+        its client. Two kinds of client must be told that their session has expired, because they
+        may have lost a lock: one that was not connected when the relay was shut, and one that was
+        silent for a whole timeout, perhaps just before or during the switch.
         """
         known = self.sessions.get(request.session_id)
         if known is None or known.password != request.password:
@@ -244,7 +240,7 @@ class ClientRelay:
         return attrs.evolve(request, session_id=moved.session_id, password=moved.password)
 
     async def _dialled(self, *, to_target: bool) -> trio.abc.Stream:
-        """Connect to the next server that takes it."""
+        """Connect to the next server that accepts."""
         places = self._target if to_target else self._source
         for host, port in itertools.islice(places, self._size):
             with suppress(OSError), trio.move_on_after(DIALLED_S):
@@ -258,19 +254,19 @@ class ClientRelay:
         look: Callable[[bytes], bytes] | None,
         over: trio.CancelScope,
     ) -> None:
-        """Hand over what comes until it ends, or what `look` makes of it."""
+        """Forward a stream until it ends, through the filter `look` if there is one."""
         with suppress(*_BROKEN):
             while data := await stream.receive_some(PIECE_BYTES):
                 await other.send_all(data if look is None else look(bytes(data)))
         over.cancel()
 
     def _requests(self, greeted: Greeted, frames: FrameBuffer, data: bytes) -> bytes:
-        """Look at what a client says to the old ensemble; return what is sent there."""
+        """Filter the bytes that a client sends to the old ensemble."""
         greeted.heard_at = trio.current_time()
         return b"".join(map(self._request, frames.feed(data)))
 
     def _request(self, frame: bytes) -> bytes:
-        """Look at a request to the old ensemble; return what is sent there."""
+        """Note an ACL change, or redirect a read of /zookeeper/config."""
         opcode, body = frame[4:_BODY_AT], frame[_BODY_AT:]
         if opcode == _SET_ACL:
             self.changed_acls.add(jute.decode(SetAclRequest, body)[0].path)
@@ -287,7 +283,7 @@ async def _frame(stream: trio.abc.Stream) -> bytes:
 
 
 async def _exactly(stream: trio.abc.Stream, count: int) -> bytes:
-    """Return so many bytes; raises BrokenResourceError when they do not come."""
+    """Raises BrokenResourceError if the stream ends early."""
     parts = b""
     while len(parts) < count:
         part = await stream.receive_some(count - len(parts))
@@ -298,10 +294,10 @@ async def _exactly(stream: trio.abc.Stream, count: int) -> bytes:
 
 
 class RemoteRelay:
-    """The relay, for who works in another thread: copying a large tree must not hold clients up."""
+    """The relay as seen from the copy's thread. A large copy must not delay the clients."""
 
     def __init__(self, relay: ClientRelay, token: trio.lowlevel.TrioToken) -> None:
-        """token: of the loop in which the relay works."""
+        """`token` belongs to the relay's loop."""
         self._relay = relay
         self._token = token
 

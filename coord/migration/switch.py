@@ -1,18 +1,17 @@
-"""The moment in which an ensemble of coord takes over from a ZooKeeper.
+"""The switch: the moment at which the new ensemble takes over from ZooKeeper.
 
-Until then all clients work with ZooKeeper, by the relay or past it, and the copy follows. Then, in
-this order:
+Until then all clients work with ZooKeeper, through the relay or past it, and the copy follows.
 
-1. Every Stat is looked at once more, while clients go on.
-2. The door is shut. What was done before is carried over; nobody can do more.
-3. It is opened again, and nothing has happened, if somebody still writes past the door, or owns
-   ephemeral znodes and has not come through it: that one would go on with the old ensemble, and
-   hold there what another one gets here.
-   The same when that, or what follows, takes so long that sessions there might expire.
-4. Each owner of ephemeral znodes has a session in the new ensemble, to which they belong.
-5. The door leads to the new ensemble.
+1. The copy scans every Stat once more, while clients keep working.
+2. The relay shuts, and the copy catches up.
+3. The switch fails if a client still writes past the relay, or owns ephemeral znodes and is not
+   connected through it. Such a client would keep a lock in the old ensemble that another gets in
+   the new one. The switch also fails if it takes so long that sessions might expire. The relay then
+   reopens to the old ensemble, and nothing has changed.
+4. Each owner of ephemeral znodes gets a session in the new ensemble, which owns them there.
+5. The relay opens to the new ensemble.
 
-So each znode, a lock's among them, has one owner at any moment, and keeps it.
+So each ephemeral znode, and with it each lock, has one owner at any moment and keeps that owner.
 """
 
 from collections.abc import Awaitable, Callable
@@ -28,37 +27,37 @@ from coord.migration.relay import NobodyAnswers, RemoteRelay
 
 QUOTAS: Final = "/zookeeper/quota"
 QUIET_S: Final = 0.2
-"""For so long nothing may happen at the old ensemble once the door is shut."""
+"""After the relay shuts, the old ensemble must be without writes for this long."""
 LOOKS: Final = 5
-"""So often it is looked whether that is so: sessions that were closing may still end."""
+"""The attempts to see such a pause: sessions that were closing may still write."""
 PATHS_NAMED: Final = 5
 LATE_PAUSE_S: Final = 2.0
-"""Between two lines about writes after the switch."""
+"""The pause between two reports of writes after the switch."""
 STOPPED_S: Final = 30
-"""An old ensemble that is away for so long after the switch is not watched any more."""
+"""After the switch, an old ensemble that is away for this long is no longer watched."""
 SHUT_S_MAX: Final = 30.0
-"""For so long nobody waits, nor for half the session timeout of anyone who holds something."""
+"""The relay stays shut for at most this long, and at most half of any owner's session timeout."""
 
 
 class NotYet(Exception):  # noqa: N818 - says what it is
-    """The new ensemble cannot take over; one sentence says why. All is as it was."""
+    """The switch was refused, and nothing has changed."""
 
 
 class Bypassed(NotYet):
-    """Somebody works with the old ensemble past the door."""
+    """A client bypasses the relay."""
 
     def __init__(self, sentence: str, owner: int = 0) -> None:
         super().__init__(sentence)
         self.owner = owner
-        """The session that holds something there; 0 if it is about writes."""
+        """Its session if it owns ephemeral znodes; 0 if it writes."""
 
 
 class WaitOver(Exception):  # noqa: N818 - says what it is
-    """Nobody has to wait any longer."""
+    """Ends the other tasks of a wait."""
 
 
 class Switch:
-    """The way there."""
+    """Carries out the switch. It can be tried again after a refusal."""
 
     def __init__(
         self,
@@ -68,17 +67,17 @@ class Switch:
         door: RemoteRelay,
         say: Callable[[str], None],
     ) -> None:
-        """`say` takes a line for the operator."""
+        """`say` prints a line for the operator."""
         self._source = source
         self._target = target
         self._copy = copy
         self._door = door
         self._say = say
         self._is_late = False
-        """Whether the door was opened again before all was done."""
+        """Whether the time limit has reopened the relay."""
 
     async def carry_out(self) -> float:
-        """Let the new ensemble take over; return how long nobody was served. Raises NotYet."""
+        """Switch, and return the seconds for which the relay was shut. Raises NotYet."""
         copy, door = self._copy, self._door
         door.take_changed_acls()
         await copy.look()
@@ -103,9 +102,9 @@ class Switch:
         return trio.current_time() - began
 
     async def watch_late_writes(self, tell: Callable[[str], Awaitable[None]]) -> None:
-        """After the switch, name each znode that is still written to the old ensemble, once.
+        """After the switch, report once each znode that is still written in the old ensemble.
 
-        A client that writes seldom passes the test for quiet. Returns when that ensemble is gone.
+        A rare writer passes the test for quiet. Returns when the old ensemble is gone.
         """
 
         async def watch() -> None:
@@ -137,7 +136,7 @@ class Switch:
             raise NotYet("the new ensemble did not answer in time")
 
     async def _take_over(self) -> None:
-        """Do what has to be done while nobody is served."""
+        """Do the work for which the relay is shut."""
         try:
             await self._wait_until_quiet()
             await self._move_sessions()
@@ -151,7 +150,7 @@ class Switch:
         raise WaitOver
 
     async def _open_in_time(self) -> None:
-        """Let clients go on with the old ensemble as long as their sessions live there."""
+        """Reopen the relay to the old ensemble before the sessions there expire."""
         known, owners = self._door.sessions, self._copy.owners()
         timeouts_s = [known[owner].timeout_ms / 1000 for owner in owners if owner in known]
         await trio.sleep(min([SHUT_S_MAX, *(timeout_s / 2 for timeout_s in timeouts_s)]))
@@ -161,7 +160,6 @@ class Switch:
         raise WaitOver
 
     async def _undo(self) -> None:
-        """Take back what was done for a new ensemble that does not take over yet."""
         self._door.forget_moved()
         await self._copy.disown()
         for name in await self._source.get_children(QUOTAS):
@@ -185,7 +183,7 @@ class Switch:
         )
 
     async def _move_sessions(self) -> None:
-        """Give each owner of ephemeral znodes a session in the new ensemble, and them to it."""
+        """Open a new session for each owner of ephemeral znodes, and copy the znodes."""
         owners, known = self._copy.owners(), self._door.sessions
         for owner, path in owners.items():
             if owner not in known:
@@ -203,7 +201,7 @@ class Switch:
         await self._copy.adopt(moved)
 
     async def _move_quotas(self) -> None:
-        """Make those that there are, which the new ensemble counts by itself."""
+        """Copy the quota znodes. The new ensemble counts the usage itself."""
         paths = [QUOTAS]
         for path in paths:
             for name in await self._source.get_children(path):
@@ -214,7 +212,6 @@ class Switch:
 
 
 def _written(paths: set[str]) -> str:
-    """Name what was written past the door."""
     if not paths:
         return "no znode's data changed, so it opens sessions, sets ACLs, or its writes fail"
     more = f" and {len(paths) - PATHS_NAMED} more" if len(paths) > PATHS_NAMED else ""

@@ -1,1 +1,1 @@
-"""What ZooKeeper has on its disk, read and made a backup of ours."""
+"""Converts between ZooKeeper's files and coord's backups."""

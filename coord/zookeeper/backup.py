@@ -1,4 +1,4 @@
-"""ZooKeeper's state as a backup of ours, which `coord restore` founds an ensemble with."""
+"""Converts ZooKeeper's state into a backup for `coord restore`."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,17 +23,17 @@ from coord.storage.tree import TreeStore
 from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, is_session, ttl_of
 
 FLUSHED_BYTES: Final = 16 << 20
-"""So much is put into memory between two flushes."""
+"""The memtable is written to the tree's file when it reaches this size."""
 
 
 @contextmanager
 def converted(
     znodes: ZnodeTree, scratch: Path, algorithms: Algorithms = ()
 ) -> Iterator[Iterator[bytes]]:
-    """Make the pieces of a backup of ZooKeeper's state; raises StorageError.
+    """Yield the pieces of a backup of ZooKeeper's state. Raises StorageError.
 
-    scratch: a folder in which as much room is needed as the state takes; all of it is removed.
-    algorithms: what the passwords in its ACLs are hashed with.
+    The folder `scratch` needs room for the state while the block runs. `algorithms` are the digest
+    algorithms of the passwords in the ACLs.
     """
     with scratch_folder(".import-", scratch) as folder:
         store = TreeStore.create(folder / "tree")
@@ -56,7 +56,7 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
     tree, point = DataTree(store), LogPosition(1, 0, 0)
     tree.zxid, tree.time_ms = max(znodes.zxid, znodes.newest_zxid), znodes.time_ms
     genesis.begin(tree, settings)
-    # What it tells is of the old servers, and 3.4 does not have it.
+    # ZooKeeper's version describes the old servers, and 3.4 has none.
     znodes.put_empty(CONFIG_PATH)
     for path, znode in znodes.znodes():
         if path != CONFIG_PATH:
@@ -74,14 +74,14 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
 
 
 def record_of(path: bytes, znode: StoredZnode) -> bytes:
-    """Return a znode as it is stored here."""
+    """Encode a znode as coord stores it."""
     ttl_ms, is_ephemeral = ttl_of(znode.owner), is_session(znode.owner)
     kind = NodeKind.TTL if ttl_ms else NodeKind.PERSISTENT
     if is_ephemeral:
         kind = NodeKind.EPHEMERAL
     elif znode.owner == CONTAINER_OWNER:
         kind = NodeKind.CONTAINER
-    # There the count has 32 bits, and is negative after the first half of them.
+    # ZooKeeper's counter is a signed 32-bit number, and turns negative after 2**31.
     creates, children = znode.creates & 0xFFFFFFFF, znode.children
     cversion = int.from_bytes((2 * creates - children & 0xFFFFFFFF).to_bytes(4), signed=True)
     data = b"" if znode.data is None else znode.data

@@ -1,6 +1,6 @@
-"""A backup of ours as a snapshot that ZooKeeper starts with: the way back.
+"""Converts a backup into a snapshot from which ZooKeeper can start.
 
-What is ephemeral stays out, since its sessions are over. /zookeeper/config is that of a new server.
+Ephemeral znodes are left out, because their sessions are over. /zookeeper/config is reset.
 """
 
 from collections.abc import Callable, Iterator
@@ -29,10 +29,7 @@ _TOLD_EVERY: Final = 1000
 
 @contextmanager
 def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeStore]:
-    """Open the state in a backup; raises StorageError.
-
-    scratch: a folder with room for it; it is removed.
-    """
+    """Unpack a backup into a temporary tree below `scratch`. Raises StorageError."""
     with scratch_folder(".export-", scratch) as folder:
         path = folder / "tree"
         target = SnapshotWriter(path)
@@ -51,13 +48,13 @@ def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeSt
 
 
 class SnapshotFile:
-    """A snapshot of ZooKeeper that is being written."""
+    """Writes a ZooKeeper snapshot."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._sum = 1
         self.longest = 0
-        """So many bytes has the znode with most data."""
+        """The size of the largest znode's data."""
         self._write(HEAD)
 
     def write(self, store: TreeStore, advance: Advance) -> int:
@@ -94,7 +91,7 @@ class SnapshotFile:
 
 
 def _paths(store: TreeStore) -> Iterator[bytes]:
-    """Go through the paths of all that is not ephemeral, parents first."""
+    """Yield all znodes except ephemeral ones, parents first."""
     waiting = [iter([ROOT])]
     while waiting:
         if (path := next(waiting[-1], None)) is None:
@@ -109,14 +106,14 @@ def _paths(store: TreeStore) -> Iterator[bytes]:
 
 
 def _children(store: TreeStore, path: bytes) -> Iterator[bytes]:
-    """Go through the paths of a znode's children, which may be millions."""
+    """Yield the paths of a znode's children, of which there may be millions."""
     with closing(store.listing(path)) as listing:
         while names := listing.take(_TOLD_EVERY):
             yield from (child_of(path, name) for name in names)
 
 
 def _stored(path: bytes, stored: bytes, acls: dict[bytes, int]) -> bytes:
-    """Return a znode as ZooKeeper keeps it."""
+    """Encode a znode as ZooKeeper stores it."""
     if path == CONFIG_PATH:
         return _buffer(b"") + STORED_STAT.pack(acls[READ_ACL], 0, 0, 0, 0, 0, 0, -1, 0, 0)
     stat, kind = znode.stat_of(stored), stored[KIND_AT]

@@ -1,7 +1,7 @@
-"""The newest state in ZooKeeper's folders: a snapshot, and the transactions since.
+"""Reads the newest state in ZooKeeper's folders: a snapshot, and the transactions after it.
 
-ZooKeeper has both in the subfolder `version-2` of its `dataDir`, or the logs in that of its
-`dataLogDir`. They may be copied while it serves, the logs last: files grow, and new ones come.
+Both are in the subfolder `version-2` of `dataDir`, or the logs in that of `dataLogDir`. The folders
+may be copied while ZooKeeper serves, if the logs are copied last: files only grow or appear.
 """
 
 import re
@@ -18,18 +18,16 @@ VERSION: Final = "version-2"
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.gz|\.snappy)?").fullmatch
 _LOG: Final = re.compile(r"log\.([0-9a-f]{1,16})").fullmatch
 _EPOCH_BITS: Final = 32
-"""The upper half of a zxid is the epoch of its leader, who counts from 1 in the lower one."""
+"""A zxid's upper half is the leader's epoch. Its lower half counts from 1."""
 _FIRST: Final = (1, 1 << _EPOCH_BITS | 1)
-"""What the first transaction of a new server has, alone or in an ensemble."""
+"""The first zxid of a new server: standalone, or in an ensemble."""
 _TOLD_EVERY: Final = 10_000
-"""So many transactions are read between two words of progress."""
-
 Advance = Callable[[int, int], None]
 """Is told how many of how many bytes are read."""
 
 
 class MissingFiles(ValueError):  # noqa: N818 - says what is wrong
-    """The folders do not hold what is needed; one sentence says what is missing."""
+    """The folders lack a snapshot or a log."""
 
 
 def require_files(folder: Path, logs: Path) -> None:
@@ -51,14 +49,14 @@ def require_files(folder: Path, logs: Path) -> None:
 
 
 def has_logs(folder: Path) -> bool:
-    """Whether there is any log; without, what was written after a snapshot is not known."""
+    """Whether the folder has any transaction log."""
     return bool(_numbered(folder, _LOG))
 
 
 def newest_snapshot(tree: ZnodeTree, folder: Path, advance: Advance) -> list[str]:
-    """Read the newest whole snapshot into a tree; return a sentence about each damaged one.
+    """Read the newest intact snapshot into the tree. Return a sentence per damaged one.
 
-    The tree is that of a new server when there is none. Raises MissingFiles and OSError.
+    Without any snapshot, the tree is that of a new server. Raises MissingFiles and OSError.
     """
     damaged: list[str] = []
     for zxid, path in reversed(_numbered(folder, _SNAPSHOT)):
@@ -75,7 +73,7 @@ def newest_snapshot(tree: ZnodeTree, folder: Path, advance: Advance) -> list[str
 
 
 def follow_logs(tree: ZnodeTree, folder: Path, advance: Advance) -> None:
-    """Apply all transactions that are newer; raises MissingFiles, DamagedFile and OSError."""
+    """Apply the transactions after the tree's zxid. Raises MissingFiles, DamagedFile, OSError."""
     logs = _numbered(folder, _LOG)
     older = [path for zxid, path in logs if zxid <= tree.zxid]
     for path in older[-1:] + [path for zxid, path in logs if zxid > tree.zxid]:
@@ -101,7 +99,7 @@ def follow_logs(tree: ZnodeTree, folder: Path, advance: Advance) -> None:
 
 
 def _is_next(before: int, zxid: int) -> bool:
-    """Whether nothing can have been between two transactions of one log."""
+    """Whether `zxid` can directly follow `before` in a log."""
     epoch, count = zxid >> _EPOCH_BITS, zxid & (1 << _EPOCH_BITS) - 1
     return zxid == before + 1 or (epoch > before >> _EPOCH_BITS and count == 1)
 

@@ -1,11 +1,10 @@
-"""Snappy, as ZooKeeper compresses snapshots with it: only to be read, and only here.
+"""Decompresses Snappy, with which ZooKeeper may compress snapshots.
 
     magic, 8 bytes | version u32 | compatible version u32 | blocks
     block          length u32 | compressed bytes
 
-A compressed block is its length when expanded, in groups of 7 bits with the lowest first, then
-literals and copies of what stands before. Source: SnappyOutputStream.java of snappy-java, and
-format_description.txt of google/snappy.
+A compressed block starts with its expanded length as a varint. Literals and back references follow.
+Source: SnappyOutputStream.java of snappy-java, and format_description.txt of google/snappy.
 """
 
 from collections.abc import Iterator
@@ -14,11 +13,11 @@ from typing import BinaryIO, Final
 MAGIC: Final = b"\x82SNAPPY\0"
 _HEAD_SIZE: Final = 16
 _BLOCK_MAX: Final = 64 << 20
-"""No block is so long: ZooKeeper compresses 32 KiB at a time."""
+"""Far above any real block: ZooKeeper compresses 32 KiB at a time."""
 
 
 def blocks_in(file: BinaryIO) -> Iterator[bytes]:
-    """Go through what was compressed; raises ValueError when that cannot be."""
+    """Yield the expanded blocks. Raises ValueError."""
     if not file.read(_HEAD_SIZE).startswith(MAGIC):
         raise ValueError("it does not begin as Snappy does")
     while head := file.read(4):
@@ -39,7 +38,7 @@ def _expanded(block: bytes) -> bytes:
             at = _copy(made, block, tag, at)
             continue
         size = tag >> 2
-        if size >= 60:  # so many more bytes have it
+        if size >= 60:  # the size is in the next 1 to 4 bytes
             end = at + size - 59
             size = int.from_bytes(block[at:end], "little")
             at = end
@@ -51,7 +50,7 @@ def _expanded(block: bytes) -> bytes:
 
 
 def _copy(made: bytearray, block: bytes, tag: int, at: int) -> int:
-    """Repeat what stands so far before the end; return where the next element begins."""
+    """Expand a back reference. Return where the next element begins."""
     if tag & 3 == 1:
         size, end = (tag >> 2 & 7) + 4, at + 1
         distance = tag >> 5 << 8 | int.from_bytes(block[at:end])
@@ -62,14 +61,14 @@ def _copy(made: bytearray, block: bytes, tag: int, at: int) -> int:
     if not distance or start < 0:
         raise ValueError("a block repeats what is not there")
     repeated = made[start : start + size]
-    if distance < size:  # it reaches into what it makes
+    if distance < size:  # the reference overlaps its own output
         repeated = (repeated * (size // distance + 1))[:size]
     made += repeated
     return end
 
 
 def _varint(block: bytes) -> tuple[int, int]:
-    """Return the number at the beginning, and where it ends."""
+    """Return the leading varint, and where it ends."""
     number = 0
     for at, byte in enumerate(block[:5]):
         number |= (byte & 0x7F) << 7 * at

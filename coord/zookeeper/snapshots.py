@@ -1,13 +1,13 @@
-"""ZooKeeper's snapshots: `snapshot.ZXID`, with `.gz` or `.snappy` where they are compressed.
+"""Reads ZooKeeper's snapshots: `snapshot.ZXID`, with `.gz` or `.snappy` if compressed.
 
     "ZKSN" | version u32 | database i64
-    sessions   count u32 | id i64, timeout u32, again and again
-    ACLs       count u32 | number i64, vector<ACL>, again and again
-    znodes     path, data, number of the ACL, Stat, again and again: parents first, the root is ""
+    sessions   count u32 | (id i64, timeout u32)*
+    ACLs       count u32 | (number i64, vector<ACL>)*
+    znodes     (path, data, number of the ACL, Stat)*; parents first, the root is ""
     end        path "/" | Adler-32 of all before u64 | "/"
 
-What newer servers write behind that is for themselves. Source: server/persistence/FileSnap.java,
-SnapStream.java, server/ReferenceCountedACLCache.java, server/DataTree.java.
+What newer servers append is ignored. Source: server/persistence/FileSnap.java, SnapStream.java,
+server/ReferenceCountedACLCache.java, server/DataTree.java.
 """
 
 import gzip
@@ -28,36 +28,31 @@ from coord.zookeeper.tree import SEALED_ACL, StoredZnode, ZnodeTree, stored_acl
 
 MAGIC: Final = b"ZKSN"
 HEAD: Final = MAGIC + (2).to_bytes(4) + (-1).to_bytes(8, signed=True) + bytes(4)
-"""What a snapshot without sessions begins with, its ACLs following."""
+"""The start of a snapshot without sessions, up to its ACLs."""
 STORED_STAT: Final = Struct(">qqqqqiiiqq")
-"""Number of the ACL, then what is kept of the Stat, as `StoredZnode` has it.
-
-Source: server/DataNode.java, data.StatPersisted.
-"""
+"""The ACL's number, then the Stat as in `StoredZnode`. Source: DataNode.java, StatPersisted."""
 _HEAD_SIZE: Final = 16
 _SESSION: Final = Struct(">qi")
 _BLOCK_BYTES: Final = 1 << 20
 _LENGTH_MAX: Final = 256 << 20
-"""No path or data is so long: `jute.maxbuffer` is 1 MiB, and rarely some dozens."""
+"""Far above any real path or data: `jute.maxbuffer` is 1 MiB, rarely a few dozen."""
 _TOLD_EVERY: Final = 10_000
-"""So many znodes are read between two words of progress."""
 _OPEN: Final = -1
-"""Number of the ACL that everybody has everything with."""
+"""The number of the open ACL."""
 
 
 class _SnapshotStream:
-    """The bytes of a snapshot, of which one block is in memory; raises ValueError and EOFError."""
+    """Reads a snapshot with one block in memory. Raises ValueError and EOFError."""
 
     def __init__(self, blocks: Iterator[bytes]) -> None:
         self._blocks = blocks
         self._block = b""
         self._at = 0
         self._sum = adler32(b"")
-        """Of all before the block."""
+        """The checksum of everything before the block."""
 
     @property
     def checksum(self) -> int:
-        """Of all that was taken."""
         return adler32(self._block[: self._at], self._sum)
 
     def take(self, size: int) -> bytes:
@@ -76,7 +71,7 @@ class _SnapshotStream:
         return None if length < 0 else self.take(length)
 
     def acl(self) -> bytes:
-        """Take a vector<ACL>; return it as a znode has it."""
+        """Read a vector<ACL>, and return it as coord stores it."""
         parts = [self.take(4)]
         for _ in range(int.from_bytes(parts[0], signed=True)):
             parts.append(self.take(4))
@@ -98,10 +93,7 @@ class _SnapshotStream:
 def read_snapshot(
     tree: ZnodeTree, path: Path, zxid: int, advance: Callable[[int, int], None]
 ) -> None:
-    """Let a tree hold what a snapshot does, and nothing else; raises DamagedFile and OSError.
-
-    advance: is told how many of how many bytes are read.
-    """
+    """Replace the tree's contents with a snapshot. Raises DamagedFile and OSError."""
     status = path.stat()
     tree.clear()
     try:
@@ -113,7 +105,7 @@ def read_snapshot(
             _read_beginning(tree, stream)
             _read_znodes(tree, stream, lambda: advance(file.tell(), status.st_size))
             is_right = stream.checksum == stream.number(8)
-            for _block in blocks:  # what compresses has checks of its own
+            for _block in blocks:  # let the decompressor verify its own checksums
                 pass
     except (EOFError, ValueError, gzip.BadGzipFile, deflate_error) as error:
         if isinstance(error, DamagedFile):
@@ -147,7 +139,7 @@ def _read_znodes(tree: ZnodeTree, stream: _SnapshotStream, tell: Callable[[], No
         data = stream.buffer()
         number, *stat = STORED_STAT.unpack(stream.take(STORED_STAT.size))
         if number != known_number:
-            # A server that wrote while it was changed may have lost an ACL: the log has it again.
+            # A snapshot taken during writes may lack an ACL. The log restores it.
             known_number, acl = number, tree.numbered_acl(number) or SEALED_ACL
         if path and (parent := path.rpartition(b"/")[0]) != known_parent:
             if not path.startswith(b"/") or not tree.has(parent):

@@ -1,13 +1,11 @@
-"""ZooKeeper's log: what its files hold, and the transactions in them.
+"""Reads ZooKeeper's transaction logs.
 
     "ZKLG" | version u32 | database i64 | records | zeros
     record   Adler-32 of the transaction u64 | length u32 | transaction | "B"
 
-Rules
-
-1. A file ends with its last whole record. What stands behind it was written while the server fell:
-   nobody was told that it happened.
-2. A record that does not fit its checksum, with others behind it, is damage, and ends the reading.
+1. A file ends with its last complete record. A partial record after it was torn by a crash, and was
+   never acknowledged.
+2. A record with a wrong checksum is damage if more records follow it. Reading then fails.
 
 Source: server/persistence/FileTxnLog.java, server/util/SerializeUtils.java, zookeeper.jute.
 """
@@ -27,11 +25,11 @@ MAGIC: Final = b"ZKLG"
 _HEAD_SIZE: Final = 16
 _RECORD_END: Final = b"B"
 _LENGTH_MAX: Final = 256 << 20
-"""No transaction is so long: `jute.maxbuffer` is 1 MiB, and rarely some dozens."""
+"""Far above any real transaction: `jute.maxbuffer` is 1 MiB, rarely a few dozen."""
 
 
 class DamagedFile(ValueError):  # noqa: N818 - says what it is
-    """A file is not what ZooKeeper wrote; one sentence says where."""
+    """A file is damaged, or is not ZooKeeper's."""
 
 
 @attrs.frozen
@@ -39,15 +37,11 @@ class Header:
     """Begins every transaction. Source: txn.TxnHeader."""
 
     session: Long
-    """Whose it is."""
     cxid: Int
-    """What the client called its request."""
     zxid: Long
-    """Its number."""
     time_ms: Long
-    """When it was made."""
     kind: Int
-    """An `OpCode`, as of all that changes something."""
+    """An `OpCode`."""
 
 
 @attrs.frozen
@@ -85,29 +79,27 @@ class CreateTtl:
 
 @attrs.frozen
 class Delete:
-    """The end of a znode. Source: txn.DeleteTxn."""
+    """A deletion. Source: txn.DeleteTxn."""
 
     path: Bytes
 
 
 @attrs.frozen
 class SetData:
-    """New data. Source: txn.SetDataTxn."""
+    """New data, with its version. Source: txn.SetDataTxn."""
 
     path: Bytes
     data: Buffer
     version: Int
-    """That of the data from now on."""
 
 
 @attrs.frozen
 class SetAcl:
-    """A new ACL. Source: txn.SetACLTxn."""
+    """A new ACL, with its version. Source: txn.SetACLTxn."""
 
     path: Bytes
     acl: Vector[Acl]
     version: Int
-    """That of the ACL from now on."""
 
 
 @attrs.frozen
@@ -141,20 +133,19 @@ class Multi:
 
 @attrs.frozen
 class LoggedTransaction:
-    """A header, and what stands behind it."""
+    """A transaction's header, its body, and the offset of its end in the file."""
 
     header: Header
     body: bytes
     end: int
-    """Where it ends in its file."""
 
 
 def transactions_in(path: Path) -> Iterator[LoggedTransaction]:
-    """Go through the transactions of a file; raises DamagedFile and OSError."""
+    """Yield a file's transactions. Raises DamagedFile and OSError."""
     with path.open("rb") as file:
         head = file.read(_HEAD_SIZE)
         if not head.strip(b"\0"):
-            return  # the server fell before it had written anything
+            return  # the server crashed before it wrote anything
         if not head.startswith(MAGIC):
             raise DamagedFile(f"{path} is no log of ZooKeeper")
         while data := _next(file, path):
@@ -166,7 +157,7 @@ def transactions_in(path: Path) -> Iterator[LoggedTransaction]:
 
 
 def _next(file: BinaryIO, path: Path) -> bytes:
-    """Return the next transaction; b"" at the end of the last whole one."""
+    """Return the next transaction, or b"" after the last complete one."""
     start = file.tell()
     head = file.read(12)
     checksum, length = int.from_bytes(head[:8]), int.from_bytes(head[8:])

@@ -1,17 +1,14 @@
-"""ZooKeeper's znodes: what a snapshot holds, brought up to date by transactions.
+"""ZooKeeper's tree: a snapshot's znodes, brought up to date by transactions.
 
-ZooKeeper writes a snapshot while it serves. So a snapshot is of no moment: it has parts of what was
-changed after the zxid in its name, and all transactions from there on are applied to it once more.
+ZooKeeper writes a snapshot while it serves, so the snapshot is fuzzy: it holds some changes from
+after the zxid in its name. All transactions after that zxid are applied again. The znodes are kept
+in a temporary SQLite file, so they take no memory beyond its cache.
 
-They are kept in a scratch file of SQLite, whose cache is all the memory that they take.
-
-Rules
-
-1. A transaction leaves what it left when it was new, whatever of it, or of later ones, is there:
-   versions come with it, and counts below a parent only rise.
-2. A znode that is created or deleted had no children at that moment: those that the snapshot has
-   are of later transactions, which bring them back.
-3. What is not there is skipped: a later transaction has deleted it.
+1. Replay is idempotent, whatever the snapshot already holds: a transaction carries its versions,
+   and a parent's counters only rise.
+2. A znode had no children when it was created or deleted. Children in the snapshot come from later
+   transactions, which will create them again.
+3. A change of a missing znode is skipped: a later transaction has deleted the znode.
 
 Source: processTxn, createNode and deleteNode in server/DataTree.java; server/EphemeralType.java.
 """
@@ -49,13 +46,12 @@ from coord.zookeeper.transactions import (
 )
 
 CONTAINER_OWNER: Final = -(1 << 63)
-"""What stands for the owner of a container."""
 TTL_OWNER: Final = -(1 << 56)
-"""Likewise with a time to live, which is in the lower 40 bits."""
+"""These two `owner` values mark a container and a TTL znode, whose TTL is in the low 40 bits."""
 _TTL_MAX: Final = (1 << 40) - 1
 _TTL_MARKS: Final = (TTL_OWNER >> 40, CONTAINER_OWNER >> 40)
 SEALED_ACL: Final = jute.encode(AclList((Acl(Permission.ALL, SUPER),)))
-"""Of a znode whose own ACL is lost: for the super user alone."""
+"""For a znode whose ACL is lost: only the super user has access."""
 _FIELDS: Final = "data, acl, czxid, mzxid, ctime, mtime, version, creates, aversion, owner, pzxid"
 _SCHEMA: Final = f"""
     PRAGMA journal_mode = OFF;
@@ -67,8 +63,7 @@ _SCHEMA: Final = f"""
     CREATE TABLE acls (number INTEGER PRIMARY KEY, acl);
     BEGIN;
 """
-"""The cache has 16 MiB. The children of the root have the empty parent; so has the root, whose name
-is empty, too. So the order of the index has parents first."""
+"""The cache has 16 MiB. The root has an empty parent and name, so the index has parents first."""
 _AT: Final = "WHERE parent = ? AND name = ?"
 _PUT: Final = "REPLACE INTO znodes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 _fields_of: Final = attrgetter(*_FIELDS.split(", "))
@@ -87,24 +82,23 @@ class StoredZnode:
     mtime: int
     version: int
     creates: int
-    """How many children were ever created below it; what clients see is made of it."""
+    """How many children were ever created. The `cversion` that clients see derives from it."""
     aversion: int
     owner: int
-    """A session, or what stands for a container or a time to live; 0: neither."""
+    """A session, the mark of a container or a TTL, or 0."""
     pzxid: int
     children: int = 0
-    """How many it has; `ZnodeTree.znodes` counts them."""
+    """Counted by `ZnodeTree.znodes`."""
 
 
 class ZnodeTree:
     """All znodes and sessions, by their paths and ids."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
-        """Use `scratch_tree`."""
         self.zxid = 0
-        """Of the last transaction that is in it."""
+        """The zxid of the last transaction applied."""
         self.time_ms = 0
-        """When that was; 0: not known."""
+        """That transaction's time, or 0."""
         database.executescript(_SCHEMA)
         self._run = database.execute
 
@@ -114,12 +108,12 @@ class ZnodeTree:
             self._run(f"DELETE FROM {table}")
 
     def begin_as_new_server(self) -> None:
-        """Put what a server begins with."""
+        """Create the znodes that a new server has."""
         for path in (b"/", b"/zookeeper", b"/zookeeper/quota"):
             self.put_empty(path)
 
     def znodes(self) -> Iterator[tuple[bytes, StoredZnode]]:
-        """Go through all paths and znodes, parents first; the root is `/`."""
+        """Yield all paths and znodes, parents first. The root is `/`."""
         rows = self._run(f"""
             SELECT parent, name, {_FIELDS}, (
                 SELECT count(*) FROM znodes AS child WHERE child.name > x'' AND child.parent =
@@ -131,14 +125,14 @@ class ZnodeTree:
             yield parent + b"/" + name, StoredZnode(*fields)
 
     def acls(self) -> Iterator[bytes]:
-        """Go through the ACLs that znodes have; one may come more than once."""
+        """Yield the znodes' ACLs, perhaps with repeats."""
         return (
             acl for acl, _same in groupby(acl for (acl,) in self._run("SELECT acl FROM znodes"))
         )
 
     @property
     def newest_zxid(self) -> int:
-        """The newest one in any znode: after `zxid`, where transactions are missing."""
+        """The newest zxid in any znode. It exceeds `zxid` if transactions are missing."""
         return self._run("SELECT max(max(mzxid, pzxid)) FROM znodes").fetchone()[0] or 0
 
     @property
@@ -147,7 +141,7 @@ class ZnodeTree:
         return any(ttl_of(owner) for (owner,) in self._run("SELECT owner FROM znodes WHERE owner"))
 
     def owners(self) -> Iterator[tuple[int, int]]:
-        """Go through the sessions that have ephemeral znodes, with their timeouts in ms or 0."""
+        """Yield each session that owns ephemeral znodes, with its timeout in ms or 0."""
         return self._run("""
             SELECT session, coalesce((SELECT timeout_ms FROM sessions WHERE id = session), 0)
             FROM znodes WHERE session IS NOT NULL GROUP BY session ORDER BY session
@@ -171,18 +165,18 @@ class ZnodeTree:
         return self._run(f"SELECT 1 FROM znodes {_AT}", _key(path)).fetchone() is not None
 
     def apply(self, transaction: LoggedTransaction) -> None:
-        """Do once more what a transaction did."""
+        """Replay a transaction."""
         header = transaction.header
         self._apply(header, header.kind, transaction.body)
         self.zxid, self.time_ms = header.zxid, header.time_ms
 
     def put(self, path: bytes, znode: StoredZnode) -> None:
-        """Place a znode below a parent that is there."""
+        """Store a znode whose parent exists."""
         session = znode.owner if is_session(znode.owner) else None
         self._run(_PUT, (*_key(path), session, *_fields_of(znode)))
 
     def put_empty(self, path: bytes) -> None:
-        """Place a znode as a new server has its own."""
+        """Store an empty znode with the open ACL."""
         self.put(path, StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
     def _apply(self, header: Header, kind: int, body: bytes) -> None:
@@ -207,7 +201,7 @@ class ZnodeTree:
                 self.open_session(header.session, jute.decode(OpenSession, body)[0].timeout_ms)
             case OpCode.CLOSE_SESSION:
                 self._close(header, body)
-            case _:  # a check, or the error of what was refused
+            case _:  # a check, or a refused request
                 pass
 
     def _apply_all(self, header: Header, multi: Multi) -> None:
@@ -232,12 +226,12 @@ class ZnodeTree:
             self._run(f"DELETE FROM znodes {_AT}", _key(path))
 
     def _change_below(self, path: bytes, zxid: int, creates: int = -(1 << 31)) -> bool:
-        """Note in the parent of a znode that its children change; return whether it is there."""
+        """Record a child's creation or deletion in its parent. Return whether the parent exists."""
         change = f"UPDATE znodes SET pzxid = max(pzxid, ?), creates = max(creates, ?) {_AT}"
         return self._run(change, (zxid, creates, *_key(_key(path)[0]))).rowcount > 0
 
     def _remove_descendants(self, path: bytes) -> None:
-        """Remove all below a znode (rule 2), which is nothing where it has no child."""
+        """Apply rule 2."""
         if self._run("DELETE FROM znodes WHERE parent = ?", (path,)).rowcount:
             deeper = path + b"/", path + b"0"  # the character after the slash
             self._run("DELETE FROM znodes WHERE parent >= ? AND parent < ?", deeper)
@@ -255,11 +249,12 @@ class ZnodeTree:
         )
 
     def _close(self, header: Header, body: bytes) -> None:
-        """End a session; what it named itself is there also where the snapshot has lost it."""
+        """Close a session. Delete the paths in the transaction too: the snapshot may lack an
+        owner."""
         try:
             named = jute.decode(CloseSession, body)[0].paths
         except jute.DecodeError:
-            named = ()  # as of older servers
+            named = ()  # older servers name none
         self._run("DELETE FROM sessions WHERE id = ?", (header.session,))
         owned = self._run("SELECT parent, name FROM znodes WHERE session = ?", (header.session,))
         for path in {*named, *(parent + b"/" + name for parent, name in owned)}:
@@ -268,7 +263,7 @@ class ZnodeTree:
 
 @contextmanager
 def scratch_tree(place: Path) -> Iterator[ZnodeTree]:
-    """Make an empty tree in a folder below `place`, and remove it; raises StorageError, OSError."""
+    """Make an empty tree in a temporary folder below `place`. Raises StorageError, OSError."""
     with scratch_folder(".import-", place) as folder:
         try:
             with closing(sqlite3.connect(folder / "znodes", isolation_level=None)) as database:
@@ -285,7 +280,7 @@ def _key(path: bytes) -> tuple[bytes, bytes]:
 
 @lru_cache(1024)
 def stored_acl(acl: tuple[Acl, ...] | None) -> bytes:
-    """Return an ACL as a znode has it; for ZooKeeper none at all means an open one."""
+    """Encode an ACL as coord stores it. To ZooKeeper, a null ACL is the open one."""
     return OPEN_ACL if acl is None else jute.encode(AclList(acl))
 
 
@@ -295,8 +290,8 @@ def is_session(owner: int) -> bool:
 
 
 def ttl_of(owner: int) -> int:
-    """Return the time to live in ms that stands for an owner; 0: none does.
+    """Return the TTL in ms that an `owner` value encodes, or 0.
 
-    3.5.3 has other bits before it than all later ones.
+    ZooKeeper 3.5.3 marks it with other high bits than later versions.
     """
     return owner & _TTL_MAX if owner >> 40 in _TTL_MARKS else 0

@@ -1,4 +1,4 @@
-"""The shell's progress bar: one line on standard error, which gives way to results and events."""
+"""The shell's progress bar: one line on standard error, erased for results and events."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 REDRAW_S: Final = 0.1
-"""Between two drawings, and before the first: a quick command shows no bar."""
+"""The pause before each drawing, including the first: a quick command shows no bar."""
 WIDTH: Final = 30
 ERASE: Final = "\r\x1b[K"
 
@@ -20,12 +20,11 @@ class ProgressBar:
     def __init__(self, *, is_wanted: bool) -> None:
         is_terminal = all(file is not None and file.isatty() for file in (sys.stdout, sys.stderr))
         self.is_shown = is_wanted and is_terminal and os.environ.get("TERM") != "dumb"
-        """Whether it is ever drawn."""
         self._is_drawn = False
 
     @contextmanager
     def counting(self, doing: str, total: int) -> Iterator[Callable[[int], None]]:
-        """Show the bar while a block runs; the block tells how many more znodes are done."""
+        """Show the bar during the block, which reports how many more znodes are done."""
         began = drawn_at = trio.current_time()
         done = 0
 
@@ -58,5 +57,5 @@ class ProgressBar:
 
 
 def _write(text: str) -> None:
-    with suppress(OSError):  # a terminal that has gone is no reason to stop halfway
+    with suppress(OSError):  # a closed terminal is no reason to stop halfway
         print(text, end="", file=sys.stderr, flush=True)

@@ -1,4 +1,4 @@
-"""`coord shell`: its command line."""
+"""The options of `coord shell`."""
 
 from pathlib import Path
 
@@ -24,13 +24,13 @@ def shell(
     history: Path | None,
     command: tuple[str, ...],
 ) -> None:
-    """Run one COMMAND on znodes, or without one, those on standard input: at a prompt, or a script.
+    """Run one zkCli.sh COMMAND. Without COMMAND, open a prompt or read a script on standard input.
 
-    The commands are zkCli.sh's; `coord shell -- help` lists them. With -w, and after addWatch, one
-    COMMAND goes on until its watches have ended.
+    `coord shell -- help` lists the commands. With -w or addWatch, a single COMMAND keeps running
+    until its watches have ended.
 
-    Exit status, of the last command: 0 when it was carried out, 1 when the servers refused it, 2
-    for a command that is none, 69 when no server answers, 130 after Ctrl-C.
+    Exit status, of the last command: 0 done; 1 the servers refuse; 2 wrong usage; 69 no server
+    answers; 130 Ctrl-C.
     """
     with lasting_imports():
         from coord.cli.shell.running import run_shell

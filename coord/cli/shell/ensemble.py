@@ -13,7 +13,7 @@ CONFIG = "/zookeeper/config"
 
 
 async def config(shell: Shell, given: Arguments) -> None:
-    """Show who is a member, or with -c where clients connect."""
+    """Show the members; with -c, only their client addresses."""
     zk = await shell.zk()
     found = await zk.get_config()
     if "w" in given.flags:
@@ -26,7 +26,7 @@ async def config(shell: Shell, given: Arguments) -> None:
 
 
 async def reconfig(shell: Shell, given: Arguments) -> None:
-    """Change who is a member."""
+    """Change the members."""
     values = given.values
     whole = {"file", "members"} & values.keys()
     if len(whole) > 1 or (whole and {"add", "remove"} & values.keys()):

@@ -16,11 +16,11 @@ from coord.difference import difference
 from coord.duration import seconds_of
 
 BATCH: Final = 1000
-"""Deletes in one transaction, as zkCli.sh has it."""
+"""Deletes per transaction, as in zkCli.sh."""
 
 
 async def create(shell: Shell, given: Arguments) -> None:
-    """Create a znode; show the path it got."""
+    """Create a znode: -s sequential, -e ephemeral, -c container, -t in ms or as 30s, -p parents."""
     path, data, acl = (*given.words, "", "")[:3]
     flags = given.flags
     if "c" in flags and flags & {"e", "s"}:
@@ -53,7 +53,7 @@ async def create(shell: Shell, given: Arguments) -> None:
 
 
 def _checked(data: bytes, given: Arguments) -> bytes:
-    """Return the data; with --json raise UsageError for what the client's `typed` would refuse."""
+    """With --json, refuse data that the client's `typed` would refuse."""
     if "-json" in given.flags:
         try:
             from_json(data)
@@ -68,7 +68,7 @@ def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes
 
 
 async def get(shell: Shell, given: Arguments) -> None:
-    """Show data, with -s the Stat; with -w the next change."""
+    """Show the data: -b as base64, -x as a hex dump, -s with the Stat; -w awaits a change."""
     path = given.words[0]
     zk = await shell.zk()
     if "w" in given.flags:
@@ -87,7 +87,7 @@ async def get(shell: Shell, given: Arguments) -> None:
 
 
 def dump(data: bytes) -> Iterator[str]:
-    """Return data byte by byte, sixteen a line: where they are, in hexadecimal, and as text."""
+    """Return a hex dump with 16 bytes a line."""
     for at in range(0, len(data), 16):
         row = data[at : at + 16]
         text = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in row)
@@ -95,7 +95,7 @@ def dump(data: bytes) -> Iterator[str]:
 
 
 async def set_data(shell: Shell, given: Arguments) -> None:
-    """Replace the data of a znode."""
+    """Replace the data, if at VERSION. With -b, DATA is base64; with --json it must be JSON."""
     path, data = given.words[:2]
     version = given.number("-if-version", given.number("v", -1))
     if len(given.words) > 2:
@@ -120,7 +120,7 @@ async def set_data(shell: Shell, given: Arguments) -> None:
 
 
 async def stat(shell: Shell, given: Arguments) -> None:
-    """Show a Stat; with -w the next change, also where there is no such znode."""
+    """Show the Stat; -w awaits a change, or the znode's creation."""
     path = given.words[0]
     zk = await shell.zk()
     if "w" in given.flags:
@@ -134,7 +134,7 @@ async def stat(shell: Shell, given: Arguments) -> None:
 
 
 async def ls(shell: Shell, given: Arguments) -> None:
-    """List children, or all below; with -s the Stat, with -w the next change."""
+    """List the children, with -R all descendants; -s adds the Stat, -w awaits a change."""
     path = given.words[0] if given.words else "/"
     zk = await shell.zk()
     if "R" in given.flags:
@@ -159,7 +159,7 @@ async def ls(shell: Shell, given: Arguments) -> None:
 
 
 async def _list_all(shell: Shell, root: str) -> None:
-    """Write paths as they come; as JSON they are one value, written at the end."""
+    """Print paths as they arrive. As JSON they are one list, printed at the end."""
     zk, output = await shell.zk(), shell.output
     if output.as_json:
         output.show(await walks.all_paths(zk, root, output.bar), [])
@@ -168,7 +168,7 @@ async def _list_all(shell: Shell, root: str) -> None:
 
 
 async def delete(shell: Shell, given: Arguments) -> None:
-    """Delete a znode, with -r all below it too."""
+    """Delete a znode, with -r its descendants too."""
     version = given.number("v", -1)
     if len(given.words) > 1:
         version = whole(given.words[1])
@@ -181,7 +181,7 @@ async def delete(shell: Shell, given: Arguments) -> None:
 
 
 async def delete_all(shell: Shell, given: Arguments) -> None:
-    """Delete a znode and all below it, many in one transaction."""
+    """Delete a znode and its descendants, BATCH per transaction."""
     root = given.words[0]
     batch = given.number("b", BATCH)
     if batch < 1:
@@ -192,7 +192,7 @@ async def delete_all(shell: Shell, given: Arguments) -> None:
 
 
 async def get_all_children_number(shell: Shell, given: Arguments) -> None:
-    """Count all below a znode."""
+    """Count the descendants of PATH."""
     count = await (await shell.zk()).get_all_children_number(given.words[0])
     shell.output.show(count, [str(count)])
 
@@ -205,13 +205,13 @@ async def get_ephemerals(shell: Shell, given: Arguments) -> None:
 
 
 async def sync(shell: Shell, given: Arguments) -> None:
-    """Wait until the server has all that was written before."""
+    """Wait until the server has applied all earlier writes."""
     path = await (await shell.zk()).sync(given.words[0] if given.words else "/")
     shell.output.show({"synced": path}, ["Sync is OK"])
 
 
 async def watch(shell: Shell, given: Arguments) -> None:
-    """Show the data at once and after each change, until interrupted."""
+    """Show the data now and after each change."""
     path = given.words[0]
     zk = await shell.zk()
     async for state in zk.watch(path):
@@ -231,7 +231,7 @@ _ENTRY: Final = re.compile(r"([^:,]+):(.*?):([^:,]*)(?:,|$)")
 
 
 def parse_acl(text: str) -> tuple[Acl, ...]:
-    """Return an ACL; UsageError when the text is none."""
+    """Parse an ACL. Raises UsageError."""
     entries, end = [], 0
     while end < len(text):
         found = _ENTRY.match(text, end)
@@ -251,7 +251,7 @@ def acl_text(acl: Acl) -> str:
 
 
 async def get_acl(shell: Shell, given: Arguments) -> None:
-    """Show the ACL of a znode, with -s its Stat."""
+    """Show the ACL; -s adds the Stat."""
     path = given.words[0]
     acl, stat = await (await shell.zk()).get_acls(path)
     value: dict[str, Any] = {"path": path, "acl": _records(acl), "stat": stat_record(stat)}
@@ -260,7 +260,7 @@ async def get_acl(shell: Shell, given: Arguments) -> None:
 
 
 async def set_acl(shell: Shell, given: Arguments) -> None:
-    """Replace the ACL of a znode, with -R of all below it too."""
+    """Replace the ACL (scheme:id:cdrwa,…), with -R of all descendants too."""
     path, text = given.words
     acl, version = parse_acl(text), given.number("v", -1)
     zk = await shell.zk()
@@ -274,14 +274,14 @@ async def set_acl(shell: Shell, given: Arguments) -> None:
 
 
 async def add_auth(shell: Shell, given: Arguments) -> None:
-    """Add an identity to the session."""
+    """Add an identity to the session: digest USER:PASSWORD."""
     scheme, credential = (*given.words, "")[:2]
     await (await shell.zk()).add_auth(scheme, credential)
     shell.output.show({"added": scheme}, [])
 
 
 async def who_am_i(shell: Shell, _given: Arguments) -> None:
-    """List the identities that the server knows of."""
+    """List the session's identities."""
     found = await (await shell.zk()).who_am_i()
     lines = ["Auth scheme: User", *(f"{scheme}: {name}" for scheme, name in found)]
     shell.output.show([{"scheme": scheme, "user": name} for scheme, name in found], lines)

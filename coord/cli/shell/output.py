@@ -1,4 +1,4 @@
-"""What the shell writes: text for people, or one JSON value a line for programs."""
+"""The shell's output: text for people, or one JSON value per line for programs."""
 
 import json
 import sys
@@ -22,21 +22,18 @@ class Aside(Protocol):
 
 
 class Output:
-    """Results and events on standard output, faults on standard error.
+    """Writes results and events to standard output, and errors to standard error.
 
-    As JSON all of it is on standard output: results as they are, events as objects with the key
-    "event", faults as objects with the key "error".
+    As JSON, everything goes to standard output. Events have the key "event", errors the key
+    "error".
     """
 
     def __init__(self, *, as_json: bool, colours: bool) -> None:
         self.as_json = as_json
-        """Whether it is JSON."""
         self.colours = colours
-        """Whether faults and events are coloured."""
         self.aside: Aside | None = None
-        """Where events go that come while there is a prompt; None: where all goes."""
+        """Where events go while a prompt is shown."""
         self.bar = ProgressBar(is_wanted=not as_json)
-        """Shows how far a long command has come."""
 
     def show(self, value: Any, text: Sequence[str | bytes]) -> None:
         """Write a result: the value as JSON, or the lines. JSON's null is not written."""
@@ -63,7 +60,7 @@ class Output:
             self.aside.flush()
 
     def fault(self, name: str, sentence: str) -> None:
-        """Write why a command was not carried out."""
+        """Write why a command failed."""
         if self.as_json:
             self._write(json.dumps({"error": name, "message": sentence}).encode())
         else:

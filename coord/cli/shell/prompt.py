@@ -1,8 +1,7 @@
-"""The shell with a prompt: lines are edited in a thread, commands are carried out by Trio.
+"""The interactive shell: a thread edits lines, and Trio runs the commands.
 
-prompt_toolkit is written with asyncio; it runs in a worker thread for as long as one line is being
-written. To complete a path, a thread asks Trio, which asks the servers, limited in time and size.
-Events that come meanwhile are written above the prompt.
+prompt_toolkit uses asyncio, so it runs in a worker thread while the user types a line. To complete
+a path, the thread asks Trio to ask the servers. Events are printed above the prompt.
 """
 
 import os
@@ -30,7 +29,7 @@ from coord.client import State, ZooKeeperError
 from coord.client.errors import ClientClosed
 
 SECRET: Final = "addauth"
-"""What holds a password, or was to: it is not written to the history's file."""
+"""Lines that start with this may hold a password, and are not saved in the history file."""
 
 STATE_COLOURS: Final = {
     State.CONNECTED: "ansigreen",
@@ -42,26 +41,22 @@ STATE_COLOURS: Final = {
 
 
 COMPLETED_WITHIN_S: Final = 1.0
-"""After this there is no completion."""
-
 CHILDREN_MAX: Final = 10_000
-"""Under a parent with more, nothing is completed: nobody could choose, and the list is long."""
+"""Paths under a parent with more children are not completed: the list would be of no use."""
 
 
 @attrs.frozen
 class Fragment:
-    """What is being written."""
+    """The word that the user is typing."""
 
     before: tuple[str, ...]
-    """The words before it."""
     text: str
-    """What there is of the word."""
     quote: str
-    """The quote it began with, or ""."""
+    """Its opening quote, or ""."""
 
     @classmethod
     def of(cls, line: str) -> "Fragment | None":
-        """Return what stands at the end of a line; None where a word has just been closed."""
+        """Return the last word of a line, or None if a quote has just closed it."""
         words, quote = split_open(line)
         if quote:
             return cls(tuple(words[:-1]), words[-1], quote)
@@ -72,31 +67,31 @@ class Fragment:
         return cls(tuple(words[:-1]), words[-1], "")
 
     def replaced_by(self, word: str) -> str:
-        """Return what to write in its place."""
+        """Return the text that replaces the fragment."""
         return self.quote + word if self.quote else quoted(word)
 
     @property
     def length(self) -> int:
-        """Number of characters to take away for that."""
+        """The number of characters to replace."""
         return len(self.text) + len(self.quote)
 
 
 class LiveTree:
-    """The servers' tree, as a thread of prompt_toolkit may ask for it."""
+    """Lists children for prompt_toolkit's thread."""
 
     def __init__(self, connection: ShellSession, token: trio.lowlevel.TrioToken) -> None:
         self._connection = connection
         self._token = token
 
     def children(self, parent: str) -> list[str]:
-        """Return what `fetch` does; from another thread than Trio's."""
+        """Call `fetch` from another thread."""
         try:
             return trio.from_thread.run(self.fetch, parent, trio_token=self._token)
         except (trio.RunFinishedError, trio.Cancelled):
             return []  # the shell is ending
 
     async def fetch(self, parent: str) -> list[str]:
-        """Return the names of children; none where they cannot be had soon, or are too many."""
+        """Return the children's names, or none if that takes too long or there are too many."""
         zk = self._connection.client_nowait()
         if zk is None:
             return []
@@ -111,7 +106,7 @@ class LiveTree:
 
 
 class ShellCompleter(Completer):
-    """Completes a line of a shell."""
+    """Completes commands, options and paths."""
 
     def __init__(
         self, commands: Mapping[str, ShellCommand], children: Callable[[str], Sequence[str]]
@@ -120,7 +115,7 @@ class ShellCompleter(Completer):
         self._children = children
 
     def get_completions(self, document: Document, _event: CompleteEvent) -> Iterable[Completion]:
-        """Yield what may stand at the cursor."""
+        """Yield the completions at the cursor."""
         fragment = Fragment.of(document.text_before_cursor)
         if fragment is None:
             return
@@ -130,7 +125,7 @@ class ShellCompleter(Completer):
             )
 
     def choices(self, fragment: Fragment) -> Iterable[tuple[str, str]]:
-        """Yield the words that may stand there, and how each is shown."""
+        """Yield each completion with its label."""
         if not fragment.before or fragment.before == ("help",):
             for name in sorted(self._commands, key=str.lower):
                 if name.lower().startswith(fragment.text.lower()):
@@ -147,23 +142,23 @@ class ShellCompleter(Completer):
 
 
 class ShellHistory(FileHistory):
-    """Lines of earlier shells, without secrets."""
+    """The history file, without passwords."""
 
     def store_string(self, string: str) -> None:
-        """Keep a line in the file."""
+        """Save a line."""
         words, _quote = split_open(string)
         if not words or not words[0].startswith(SECRET):
             super().store_string(string)
 
 
 class CommandLexer(Lexer):
-    """Colours the command, and what is none."""
+    """Colours a known command green and an unknown one red."""
 
     def __init__(self, shell: Shell) -> None:
         self._shell = shell
 
     def lex_document(self, document: Document) -> Callable[[int], StyleAndTextTuples]:
-        """Return what colours a line."""
+        """Return the function that colours a line."""
 
         def line(number: int) -> StyleAndTextTuples:
             text = document.lines[number]
@@ -176,7 +171,7 @@ class CommandLexer(Lexer):
 
 
 def open_history(path: Path | None) -> History:
-    """Return the lines of earlier shells; those of this one only where no file can be kept."""
+    """Open the history file. If that fails, keep the history in memory."""
     if path is None:
         return InMemoryHistory()
     try:
@@ -188,7 +183,7 @@ def open_history(path: Path | None) -> History:
 
 
 def default_history() -> Path | None:
-    """Return where the lines of earlier shells are kept; None for a user without a home."""
+    """Return the default history file, or None for a user without a home."""
     try:
         state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     except RuntimeError:
@@ -197,7 +192,7 @@ def default_history() -> Path | None:
 
 
 class Prompt:
-    """Asks for lines and lets the shell carry them out."""
+    """Reads lines, and has the shell run them."""
 
     def __init__(self, shell: Shell, history: Path | None) -> None:
         self._shell = shell
@@ -213,7 +208,7 @@ class Prompt:
         )
 
     async def run(self) -> None:
-        """Go on until `quit`, the end of the input, SIGTERM or SIGHUP."""
+        """Run until `quit`, the end of the input, SIGTERM or SIGHUP."""
         aside = StdoutProxy(raw=True)
         self._shell.output.aside = aside
         self._shell.tells_states = True
@@ -221,7 +216,7 @@ class Prompt:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._take_signals)
                 while not self._shell.has_quit:
-                    with suppress(KeyboardInterrupt):  # Ctrl-C at the prompt: another line
+                    with suppress(KeyboardInterrupt):  # Ctrl-C at the prompt starts a new line
                         await self._ask_and_carry_out()
                 nursery.cancel_scope.cancel()
         finally:
@@ -246,7 +241,7 @@ class Prompt:
         return [("", "coord "), (STATE_COLOURS[state], state.value), ("", f" {number}> ")]
 
     async def _take_signals(self) -> None:
-        """Ctrl-C ends the command that runs, the others end the shell."""
+        """Ctrl-C cancels the running command. SIGTERM and SIGHUP end the shell."""
         hangup = [unix.SIGHUP] if unix.IS_HERE else []
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as arriving:
             async for number in arriving:

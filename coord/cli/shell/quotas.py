@@ -1,8 +1,9 @@
-"""Commands on quotas, which are znodes below /zookeeper/quota, as zkCli.sh writes them.
+"""Commands on quotas, which are znodes below /zookeeper/quota in zkCli.sh's format.
 
-`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, `zookeeper_stats` beside it what is used,
-both as `count=N,bytes=N=;byteHardLimit=N;countHardLimit=N`, -1 for no limit. Along one path from
-the root to a leaf there is one quota at most.
+`/zookeeper/quota/PATH/zookeeper_limits` holds the limits, and `zookeeper_stats` beside it the
+usage. Both read `count=N,bytes=N=;byteHardLimit=N;countHardLimit=N`, with -1 for no limit. Going
+over a soft limit is logged; going over a hard one is refused. The count includes PATH itself.
+Quotas cannot be nested.
 """
 
 import re
@@ -65,7 +66,7 @@ class Quota:
 
 
 async def set_quota(shell: Shell, given: Arguments) -> None:
-    """Limit the number of znodes, or their bytes, below and at a znode."""
+    """Limit a subtree's znodes (-n) or bytes (-b); -N and -B refuse writes over the limit."""
     option, text = _only(given)
     path = given.words[0]
     limit = whole(text, "a limit")
@@ -89,7 +90,7 @@ async def set_quota(shell: Shell, given: Arguments) -> None:
 
 
 async def list_quota(shell: Shell, given: Arguments) -> None:
-    """Show the limits of a znode, and what is used."""
+    """Show a quota's limits and usage."""
     path = given.words[0]
     zk = await shell.zk()
     if await zk.exists(path) is None:
@@ -109,7 +110,7 @@ async def list_quota(shell: Shell, given: Arguments) -> None:
 
 
 async def delete_quota(shell: Shell, given: Arguments) -> None:
-    """Take a limit away, or all of them."""
+    """Remove one limit, or the whole quota."""
     path = given.words[0]
     zk = await shell.zk()
     name = f"{ROOT}{path}/{LIMITS}"
@@ -128,7 +129,7 @@ async def delete_quota(shell: Shell, given: Arguments) -> None:
 
 
 async def _trim(zk: Client, path: str) -> None:
-    """Delete what now holds nothing, upwards."""
+    """Delete a znode and its ancestors, as far as they are empty."""
     while path != ROOT:
         try:
             await zk.delete(path)

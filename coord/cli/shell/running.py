@@ -1,4 +1,4 @@
-"""What `coord shell` does: it runs one command, the commands of a script, or a prompt."""
+"""Runs `coord shell`: one command, a script, or a prompt."""
 
 import os
 import sys
@@ -19,14 +19,14 @@ from coord.textfile import UnknownEncoding, lines_of
 def run_shell(
     hosts: str, history: Path | None, command: Sequence[str], *, as_json: bool
 ) -> NoReturn:
-    """Run the shell, and end this process with the exit status."""
+    """Run the shell, and exit with its status."""
     is_prompt = not command and sys.stdin.isatty() and sys.stdout.isatty()
     colours = sys.stdout.isatty() and not command and not os.environ.get("NO_COLOR")
     output = Output(as_json=as_json, colours=colours)
     try:
         if is_prompt:
             sys.exit(trio.run(_prompt, hosts, output, history))
-        # Ctrl-C must not strike a task of the client: that could not close its session then.
+        # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
         sys.exit(
             trio.run(_run, hosts, output, command, restrict_keyboard_interrupt_to_checkpoints=True)
         )
@@ -54,7 +54,7 @@ async def _run(hosts: str, output: Output, command: Sequence[str]) -> int:
 
 
 async def run_script(opened: Shell, script: BinaryIO) -> None:
-    """Carry out the lines of a script: those of a file only if all of it can be read."""
+    """Run a script's lines. If the script is a file, check its encoding first."""
     is_file = script.seekable()
     try:
         if is_file:
@@ -72,7 +72,7 @@ async def run_script(opened: Shell, script: BinaryIO) -> None:
 
 
 async def _awaited(lines: Iterator[str]) -> str | None:
-    """The next line from a program or a keyboard, which may take its time."""
+    """Read from a pipe or a keyboard without blocking Trio."""
     return await trio.to_thread.run_sync(next, lines, None, abandon_on_cancel=True)
 
 

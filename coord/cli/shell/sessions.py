@@ -1,4 +1,4 @@
-"""Commands on the shell itself: its session, its watches, its history."""
+"""Commands on the shell's session, watches and history, and on the ensemble."""
 
 from typing import Final
 
@@ -8,10 +8,9 @@ from coord.cli.shell.watches import KINDS, Kind
 from coord.client import NoWatcher
 
 MODES: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}
-"""Mode of addWatch -> whether all below is watched too."""
+"""Maps each mode of addWatch to whether it is recursive."""
 
 HISTORY_SHOWN: Final = 100
-"""Lines that `history` shows."""
 
 
 async def show_help(shell: Shell, given: Arguments) -> None:
@@ -34,7 +33,7 @@ async def show_help(shell: Shell, given: Arguments) -> None:
 
 
 async def connect(shell: Shell, given: Arguments) -> None:
-    """Begin a session, with other servers where they are given; the one before is closed."""
+    """Close the session and open a new one, on HOSTS if given."""
     shell.watches.clear()
     await shell.connection.open(given.words[0] if given.words else shell.hosts)
     zk = await shell.zk()
@@ -42,7 +41,7 @@ async def connect(shell: Shell, given: Arguments) -> None:
 
 
 async def close(shell: Shell, _given: Arguments) -> None:
-    """End the session."""
+    """Close the session."""
     shell.watches.clear()
     await shell.connection.close()
     shell.output.show({"closed": shell.connection.hosts}, [])
@@ -54,7 +53,7 @@ async def end(shell: Shell, _given: Arguments) -> None:
 
 
 async def history(shell: Shell, _given: Arguments) -> None:
-    """List the lines of this shell, with their numbers."""
+    """List this shell's lines with their numbers."""
     lines = list(enumerate(shell.history))[-HISTORY_SHOWN:]
     shell.output.show(
         [{"number": number, "line": line} for number, line in lines],
@@ -63,17 +62,17 @@ async def history(shell: Shell, _given: Arguments) -> None:
 
 
 async def redo(shell: Shell, given: Arguments) -> None:
-    """Carry out a line of the history again."""
+    """Run a line of the history again."""
     number = whole(given.words[0], "a line's number")
     if not 0 <= number < len(shell.history) - 1:
         raise UsageError(f"there is no line {number}")
     line = shell.history[number]
-    shell.history.pop()  # as in zkCli.sh: what is done again stands there, not that it is
+    shell.history.pop()  # as in zkCli.sh, the history gets the repeated line instead of `redo`
     await shell.run_line(line)
 
 
 async def add_watch(shell: Shell, given: Arguments) -> None:
-    """Watch a znode, or all below it too, until the watch is removed."""
+    """Print every event of PATH, and of its descendants unless -m PERSISTENT."""
     mode = given.values.get("m", "PERSISTENT_RECURSIVE")
     if mode not in MODES:
         raise UsageError(f"a mode is {' or '.join(MODES)}, not {mode!r}")
@@ -87,11 +86,10 @@ KIND_OF: Final[dict[str, Kind]] = {
     "p": "persistent",
     "r": "recursive",
 }
-"""Option of removewatches -> which watches it means."""
 
 
 async def remove_watches(shell: Shell, given: Arguments) -> None:
-    """Remove watches of a znode: those of one kind, or all."""
+    """Remove watches: -c on children, -d on data, -p persistent, -r recursive, -a all."""
     path = given.words[0]
     asked = [kind for flag, kind in KIND_OF.items() if flag in given.flags]
     if not shell.watches.remove(path, frozenset(asked[:1] or KINDS)):
@@ -100,7 +98,7 @@ async def remove_watches(shell: Shell, given: Arguments) -> None:
 
 
 async def print_watches(shell: Shell, given: Arguments) -> None:
-    """Say whether events are written, or change it."""
+    """Show or set whether events are printed."""
     if given.words:
         if given.words[0] not in ("on", "off"):
             raise UsageError("write: printwatches on|off")

@@ -1,4 +1,4 @@
-"""One shell: its session, its watches, its history, and how it carries out a command."""
+"""The shell's state (session, watches, history), and how it runs a command."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -19,28 +19,25 @@ DONE: Final = 0
 
 
 Connect = Callable[[str, Instrument], AbstractAsyncContextManager[Client]]
-"""How to begin a session with the servers of a connection string."""
 
 
 class NotConnected(Exception):  # noqa: N818  (named after what it is)
-    """There is no session: the user has closed it."""
+    """The user has closed the session."""
 
 
 def connect_by_settings(hosts: str, instrument: Instrument) -> AbstractAsyncContextManager[Client]:
-    """Begin a session with what the environment says besides."""
+    """Open a session with the settings from the environment."""
     return connect(client_config(hosts), instruments=[instrument])
 
 
 class ShellSession(Instrument):
-    """One session at a time, kept by a task of its own."""
+    """The shell's session, which a background task keeps open."""
 
     def __init__(
         self, nursery: trio.Nursery, connect: Connect, on_state: Callable[[State], None]
     ) -> None:
         self.hosts = ""
-        """The servers of the present session, or of the one before."""
         self.present = State.CLOSED
-        """How the client stands to them."""
         self._nursery = nursery
         self._connect = connect
         self._on_state = on_state
@@ -53,7 +50,7 @@ class ShellSession(Instrument):
         self._ended.set()
 
     async def open(self, hosts: str) -> None:
-        """Begin to connect; ends the session before. Returns at once."""
+        """Close the current session, and start connecting in the background."""
         await self.close()
         self.hosts = hosts
         self.present = State.AWAY
@@ -67,16 +64,15 @@ class ShellSession(Instrument):
         await self._ended.wait()
 
     def state(self, state: State) -> None:
-        """Hear of the client that its state is another now."""
+        """Note the client's new state."""
         if state is not self.present:
             self.present = state
             self._on_state(state)
 
     async def client(self) -> Client:
-        """Return the client of the session.
+        """Wait for the session, and return its client.
 
-        Raises NotConnected when there is none, trio.TooSlowError when no server gives one in time,
-        and whatever kept it from connecting.
+        Raises NotConnected, trio.TooSlowError, or the error that kept the client from connecting.
         """
         if self._connect is connect_by_settings and not self._decided.is_set():
             await await_names(client_config(self.hosts).hosts.addresses)
@@ -89,13 +85,13 @@ class ShellSession(Instrument):
         return self._client
 
     def client_nowait(self) -> Client | None:
-        """Return the client; None while there is no session."""
+        """Return the client, or None without a session."""
         return self._client
 
     async def _keep(self) -> None:
         try:
             with self._scope:
-                await trio.lowlevel.checkpoint()  # closed already: do not begin
+                await trio.lowlevel.checkpoint()  # do not connect if already closed
                 async with self._connect(self.hosts, self) as zk:
                     self._client = zk
                     self.state(State.CONNECTED)
@@ -110,7 +106,7 @@ class ShellSession(Instrument):
 
 
 class Shell:
-    """Carries out commands, one after the other."""
+    """Runs commands, one at a time."""
 
     def __init__(
         self,
@@ -121,30 +117,24 @@ class Shell:
         connect: Connect = connect_by_settings,
     ) -> None:
         self.commands = commands
-        """Every command by its name."""
         self.hosts = hosts
-        """The servers it began with."""
+        """The servers from the command line."""
         self.output = output
-        """Where results go."""
         self.connection = ShellSession(nursery, connect, self._tell_state)
-        """Its session."""
         self.watches = Watches(nursery, output)
-        """What it watches."""
         self.tells_states = False
-        """Whether it is written when the connection is lost or made: at a prompt."""
+        """Whether to print when the connection is lost or made; True at a prompt."""
         self.history: list[str] = []
-        """The lines that were carried out, the first one first."""
         self.has_quit = False
-        """Whether `quit` was given."""
         self.status = DONE
         """The exit status of the last command."""
 
     async def zk(self) -> Client:
-        """Return the client; raises as `ShellSession.client`."""
+        """Return the client; see `ShellSession.client`."""
         return await self.connection.client()
 
     async def run_line(self, line: str) -> None:
-        """Carry out a line. Faults are written, and kept as `status`."""
+        """Run a line. An error is printed, and sets `status`."""
         if not line.strip() or line.lstrip().startswith("#"):
             return
         self.history.append(line.strip())
@@ -156,11 +146,11 @@ class Shell:
             await self.run(words)
 
     def refuse(self, sentence: str) -> None:
-        """Write why something is no command, and keep that as `status`."""
+        """Print a usage error, and set `status`."""
         self._fail(WRONG, "UsageError", sentence)
 
     async def run(self, words: Sequence[str]) -> None:
-        """Carry out a command. Faults are written, and kept as `status`."""
+        """Run a command. An error is printed, and sets `status`."""
         name = words[0]
         before, self.status = self.status, DONE
         try:
@@ -199,6 +189,5 @@ class Shell:
 
 
 def _first(group: BaseExceptionGroup[Exception]) -> Exception:
-    """Return the first of the errors in a group that was raised as one."""
     error = group.exceptions[0]
     return _first(error) if isinstance(error, BaseExceptionGroup) else error

@@ -1,4 +1,4 @@
-"""What a command of the shell is: how it is written, what it does, and how its words are read."""
+"""How the shell's commands are declared, and how their lines are parsed."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
@@ -7,45 +7,40 @@ from coord.frozen import frozen
 
 
 class UsageError(Exception):
-    """The command is not one; the text says how it is written."""
+    """A command is written wrongly. The text says how to write it."""
 
 
 @frozen
 class Arguments:
-    """What was written after a command's name."""
+    """The parsed arguments of a command. Option names lack their first dash."""
 
     words: tuple[str, ...]
-    """All but the options, in order."""
     flags: frozenset[str]
-    """The options without a value that were given, without their dash."""
     values: dict[str, str]
-    """The other options and their values."""
 
     def number(self, option: str, default: int) -> int:
-        """Return the value of an option as a whole number; UsageError when it is none."""
+        """Return an option's value as an integer. Raises UsageError."""
         return whole(self.values[option]) if option in self.values else default
 
 
 @frozen
 class ShellCommand:
-    """How one command is written, and what it does."""
+    """One command's syntax and action."""
 
     usage: str
-    """How it is written."""
     help: str
-    """What it does, in a line."""
     action: Callable[[Any, Arguments], Awaitable[None]]
-    """Carries it out in the `Shell` it is given, which knows rows, and so has no name here."""
+    """Takes the `Shell`, which cannot be imported here."""
     options: str = ""
-    """The names of its options, without one dash; with a colon when a value follows."""
+    """Option names without their first dash. A colon means that a value follows."""
     words: tuple[int, int] = (1, 1)
-    """The least and the greatest number of its other words."""
+    """The least and the greatest number of other words."""
 
     def read(self, words: Sequence[str]) -> Arguments:
-        """Tell options from words. UsageError when there are too many or too few.
+        """Separate options from words. Raises UsageError.
 
-        Options may stand anywhere, several letters behind one dash; behind `--` nothing is one. A
-        word that begins with a dash and is no option is a word: data may begin so.
+        Options may stand anywhere before `--`, and letters may share one dash. An unknown option is
+        a word, because data may begin with a dash.
         """
         plain: list[str] = []
         flags: set[str] = set()
@@ -78,9 +73,9 @@ class ShellCommand:
 
 
 def split(line: str) -> list[str]:
-    """Return the words of a line. A word that begins with a quote goes on to the next such quote.
+    """Split a line into words. A word that begins with a quote ends at the next such quote.
 
-    Elsewhere quotes are characters as others, so JSON may be written as it is.
+    Elsewhere a quote is an ordinary character, so JSON needs no escapes.
     """
     words, open_quote = split_open(line)
     if open_quote:
@@ -89,7 +84,7 @@ def split(line: str) -> list[str]:
 
 
 def split_open(line: str) -> tuple[list[str], str]:
-    """Return the words of a line that may not be complete, and the quote that is open, or ""."""
+    """Split a line that may be incomplete. Also return the open quote, or ""."""
     words: list[str] = []
     rest = line.lstrip()
     while rest:
@@ -108,14 +103,14 @@ def split_open(line: str) -> tuple[list[str], str]:
 
 
 def quoted(word: str) -> str:
-    """Return a word as `split` reads it."""
+    """Quote a word for `split`, if needed."""
     if word and word[0] not in "\"'" and not any(letter.isspace() for letter in word):
         return word
     return f'"{word}"' if '"' not in word else f"'{word}'"
 
 
 def whole(text: str, what: str = "a version") -> int:
-    """Return a whole number; UsageError when it is none."""
+    """Parse an integer. Raises UsageError."""
     try:
         return int(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""What the shell does to a whole subtree, with a bounded number of requests in flight."""
+"""The shell's operations on whole subtrees, with a bounded number of requests in flight."""
 
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
@@ -11,29 +11,28 @@ from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client.parallel import for_each
 
 AT_ONCE: Final = 500
-"""Znodes that are asked for together."""
 AHEAD_MAX: Final = 10 * AT_ONCE
-"""How far a walk reads ahead of the next path that is due."""
+"""How many paths a walk reads ahead of the next one to report."""
 RECOUNT_S: Final = 0.5
-"""How often the bar of `delete -r` asks what is left."""
+"""How often the bar of `delete -r` counts the remaining znodes."""
 
 
 class WalkedPath(NamedTuple):
-    """A path that a walk has not handed out yet."""
+    """A path that a walk has not reported yet."""
 
     path: str
     is_listed: bool = False
-    """Whether its children were asked for; they follow it then."""
+    """Whether its children were fetched. They then follow it in the walk."""
     error: Exception | None = None
-    """What that has met; raised when the path is due."""
+    """The error of that fetch, raised when it is this path's turn."""
 
 
 async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str]], None]) -> None:
-    """Hand out the paths of a znode and of all below it, parents first, brothers by name.
+    """Pass a subtree's paths to `take`: parents first, siblings by name.
 
-    What goes meanwhile is passed over; raises NoNode when the root is not there.
+    Skips znodes that are deleted meanwhile. Raises NoNode if the root is missing.
     """
-    waiting = [WalkedPath(root)]  # the next one last
+    waiting = [WalkedPath(root)]  # a stack
     with bar.counting("listing", await _size(zk, root, bar)) as advance:
         while waiting:
             await _list_next(zk, root, waiting)
@@ -47,7 +46,7 @@ async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str
 
 
 async def _list_next(zk: Client, root: str, waiting: list[WalkedPath]) -> None:
-    """List the first znodes that are not listed yet, and put their children behind each."""
+    """Fetch the children of the next unlisted znodes, and insert them after their parents."""
     ahead: list[WalkedPath] = []
     answers: dict[str, Answer[list[str]]] = {}
     async with zk.batch() as batch:
@@ -70,7 +69,7 @@ async def _list_next(zk: Client, root: str, waiting: list[WalkedPath]) -> None:
 
 
 async def _size(zk: Client, root: str, bar: ProgressBar) -> int:
-    """Return how many znodes a subtree has; 0 if no bar needs it, or the servers do not tell."""
+    """Return a subtree's size, or 0 if no bar needs it or the server refuses."""
     if bar.is_shown:
         with suppress(ZooKeeperError):
             return 1 + await zk.get_all_children_number(root)
@@ -78,14 +77,14 @@ async def _size(zk: Client, root: str, bar: ProgressBar) -> int:
 
 
 async def all_paths(zk: Client, root: str, bar: ProgressBar) -> list[str]:
-    """Return all that `walk` hands out."""
+    """Return a subtree's paths in the order of `walk`."""
     paths: list[str] = []
     await walk(zk, root, bar, paths.extend)
     return paths
 
 
 async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> None:
-    """Delete a subtree, at most `batch` znodes at a time; none unless all can be listed."""
+    """Delete a subtree, `batch` znodes at a time. Deletes nothing unless all can be listed."""
     paths = await all_paths(zk, root, bar)
     with bar.counting("deleting", len(paths)) as advance:
         while paths:
@@ -96,8 +95,8 @@ async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> Non
             try:
                 await transaction.commit()
             except (NoNode, NotEmpty):
-                break  # others are at work in the same tree: one by one
-            except ValueError:  # so many long paths are more than a request holds
+                break  # other clients are changing the subtree: delete one by one
+            except ValueError:  # the paths do not fit into one request
                 if len(some) == 1:
                     raise
                 batch = len(some) // 2
@@ -130,12 +129,12 @@ async def delete_recursively(zk: Client, root: str, version: int, bar: ProgressB
 async def set_all_acls(
     zk: Client, root: str, acl: Sequence[Acl], version: int, bar: ProgressBar
 ) -> list[str]:
-    """Replace the ACLs of a subtree; return its paths. The first refusal ends it.
+    """Replace a subtree's ACLs, and return its paths. Stops at the first refusal.
 
-    No znode after the refused one is changed: a request is followed by others before its reply only
-    if the servers have accepted one for a znode with the same ACL.
+    No znode after the refused one is changed: a request is pipelined only if the servers have
+    already accepted one for a znode with the same ACL.
     """
-    paths = await all_paths(zk, root, bar)  # first, for the new ACL may forbid reading
+    paths = await all_paths(zk, root, bar)  # first, because the new ACL may forbid reading
     accepted: set[Hashable] = set()
 
     async def replace(path: str) -> None:
@@ -160,11 +159,11 @@ async def set_all_acls(
 
 
 async def _conditions(zk: Client, paths: Sequence[str], version: int) -> dict[str, Hashable]:
-    """Return what decides whether each znode's ACL may be replaced, where that can be read."""
+    """Return, for each readable znode, what decides whether its ACL may be replaced."""
     conditions: dict[str, Hashable] = {}
 
     async def read(path: str) -> None:
-        with suppress(ZooKeeperError):  # the write will meet it, in its turn
+        with suppress(ZooKeeperError):  # the write will hit the error in its turn
             acl, stat = await zk.get_acls(path)
             conditions[path] = (tuple(acl), version in (-1, stat.aversion))
 

@@ -1,4 +1,4 @@
-"""The watches of a shell: each is a task that writes down events as they come."""
+"""The shell's watches. Each is a task that prints its events."""
 
 from collections.abc import Awaitable, Callable
 from typing import Final, Literal
@@ -21,11 +21,10 @@ def event_name(kind: EventType) -> str:
 
 
 class Watches:
-    """What is watched, and whether events are written."""
+    """The active watches, by path and kind."""
 
     def __init__(self, nursery: trio.Nursery, output: Output) -> None:
         self.are_printed = True
-        """Whether events are written: `printwatches`."""
         self._nursery = nursery
         self._output = output
         self._scopes: dict[tuple[str, Kind], trio.CancelScope] = {}
@@ -37,7 +36,7 @@ class Watches:
         return (path, kind) in self._scopes
 
     async def read(self, zk: Client, path: str, *, or_creation: bool = False) -> Znode | None:
-        """Read a znode, and watch its data until the next change; on request, its creation too."""
+        """Read a znode, and watch for its next change. `or_creation` watches a missing one too."""
         if self.has(path, "data"):
             return await zk.get(path) if await zk.exists(path) else None
         watch = zk.watch(path)
@@ -57,7 +56,7 @@ class Watches:
         return names
 
     async def add(self, zk: Client, path: str, *, recursive: bool) -> None:
-        """Watch a znode, or all below it too, until the watch is removed."""
+        """Add a persistent watch, which replaces an earlier one on the path."""
         kind: Kind = "recursive" if recursive else "persistent"
         self.remove(path, frozenset({"persistent", "recursive"}))
         events = zk.events(path, recursive=recursive)
@@ -73,7 +72,7 @@ class Watches:
         self._start(path, kind, follow)
 
     def remove(self, path: str, kinds: frozenset[Kind]) -> bool:
-        """End the watches of a path; whether there were any."""
+        """Remove a path's watches of these kinds. Return whether there were any."""
         found = [self._scopes.pop((path, kind), None) for kind in sorted(kinds)]
         for scope in found:
             if scope is not None:
@@ -82,12 +81,12 @@ class Watches:
         return any(scope is not None for scope in found)
 
     def clear(self) -> None:
-        """End all watches."""
+        """Remove all watches."""
         for path, _kind in list(self._scopes):
             self.remove(path, frozenset(KINDS))
 
     async def wait_until_none(self) -> None:
-        """Wait until nothing is watched any longer."""
+        """Wait until no watch is left."""
         await self._none.wait()
 
     def _start(self, path: str, kind: Kind, follow: Callable[[], Awaitable[None]]) -> None:
@@ -100,7 +99,7 @@ class Watches:
                 try:
                     await follow()
                 except ClientClosed:
-                    pass  # the session has ended, and what it watched with it
+                    pass  # the watch ends with its session
                 except ZooKeeperError as error:
                     name = type(error).__name__
                     self._output.fault(name, f"the watch of {path} ends: {name}")
@@ -113,7 +112,7 @@ class Watches:
     def _note(self) -> None:
         if not self._scopes:
             self._none.set()
-        elif self._none.is_set():  # else somebody may be waiting for this one
+        elif self._none.is_set():  # keep an event that is not set: a task may be waiting for it
             self._none = trio.Event()
 
     async def _wait_for_data(self, watch: Watch, path: str, before: Znode | None) -> None:
