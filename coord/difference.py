@@ -8,7 +8,7 @@ escaping.
 import json
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from hashlib import sha256
 from itertools import takewhile
@@ -172,3 +172,9 @@ def _anchor(old: list[str], new: list[str]) -> str | None:
     in_new = Counter(new)
     unique = [item for item, count in Counter(old).items() if count == in_new[item] == 1]
     return unique[len(unique) // 2] if unique else None
+
+
+def first_few(names: Sequence[str], limit: int = 10) -> str:
+    """List some names, and count the rest."""
+    more = len(names) - limit
+    return ", ".join(names[:limit]) + (f" and {more:,} more" if more > 0 else "")

@@ -106,5 +106,5 @@ def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Row:
         return {"fault": str(error.strerror or error)}
     if "server_state" in row:
         return row
-    hint = "" if tls else "; if it speaks TLS there, set COORD_TLS_CA"
-    return {"fault": f"it does not say how it is{hint}"}
+    hint = "" if tls else "; if it uses TLS, set COORD_TLS_CA"
+    return {"fault": f"it reports no status{hint}"}

@@ -3,13 +3,14 @@
 import json
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import attrs
 import click
 import trio
 
-from coord.cli.backup_file import STANDARD, copied, described, opened, write
+from coord.cli.backup_file import copy, described, opened, report, source, write
 from coord.cli.console import (
     REFUSED,
     UNAVAILABLE,
@@ -17,14 +18,14 @@ from coord.cli.console import (
     Ends,
     explained,
     give_up,
-    in_seconds,
     progress,
     shown_time,
     warn,
     with_reasons,
 )
-from coord.cli.following import Habits, followed
-from coord.cli.servers import client_config, hosts_option, shown
+from coord.cli.following import Following, FollowOptions
+from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
+from coord.cli.servers import client_config, hosts_option, run_connected, shown
 from coord.client import NoAuth, OperationTimeout, ZooKeeperError
 from coord.state.genesis import NewerReleaseError
 from coord.storage.archive import ArchiveWriter, Stretch, stretches_in
@@ -37,18 +38,7 @@ from coord.storage.rehearsal import note_rehearsal, rehearse_file, rehearse_fold
 from coord.wire.errors import Unimplemented
 
 
-class _Backup(click.Group):
-    """`coord backup FILE` is `coord backup take FILE`, and `--follow` is `follow`."""
-
-    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
-        if "--follow" in args:
-            args = ["follow", *(each for each in args if each != "--follow")]
-        elif args and args[0] not in {*self.commands, *context.help_option_names}:
-            args = ["take", *args]
-        return super().parse_args(context, args)
-
-
-@click.group(cls=_Backup)
+@click.group(cls=DefaultGroup)
 def backup() -> None:
     """Take a backup, or check one.
 
@@ -60,11 +50,7 @@ def backup() -> None:
 @backup.command()
 @click.argument("file")
 @hosts_option
-@click.option(
-    "--data",
-    type=click.Path(path_type=Path),
-    help="Data folder of a stopped replica, instead of --hosts.",
-)
+@option("--data", type=PATH, help="Read a stopped replica's data folder instead of asking --hosts.")
 def take(file: str, hosts: str, data: Path | None) -> None:
     """Write a snapshot of all znodes to FILE (- for standard output) while clients keep working.
 
@@ -74,41 +60,34 @@ def take(file: str, hosts: str, data: Path | None) -> None:
     Exit status: 0 done; 1 the server refuses, or FILE cannot be written; 2 an argument or the data
     folder cannot be used; 69 no server answers.
     """
-    with (
-        explained(_ends(file, hosts)),
-        opened(file) as target,
-        progress("backup") as advance,
-    ):
+    with explained(_ends(file, hosts)), opened(file) as target, progress("backup") as advance:
         if data is None:
-            summary = trio.run(copied, client_config(hosts), target, advance)
+            summary = run_connected(client_config(hosts), lambda zk: copy(zk, target, advance))
         else:
             with stopped_backup(data, warn) as pieces:
                 summary = write(target, pieces, advance)
-    print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
+    report(file, summary)
 
 
 def _ends(file: str, hosts: str) -> Ends:
     another = (
-        "the server hands out no backups: it is another one, or an older coord, whose data folder"
-        " --data reads while that replica is stopped"
+        "the server offers no backups: it is not coord, or an older release. Stop an older replica,"
+        " and read its data folder with --data"
     )
     no_super = (
         "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
         " `coord settings` says whether there is one. If the password is lost, see"
         ' "A forgotten super password" in operations.md'
     )
-    stuck = (
-        "the server that was asked has no state to hand out: `coord status` says what it lacks; try"
-        " again, and another one may answer"
-    )
+    stuck = "the server has no state to send: see `coord status`, or retry to reach another server"
     return {
-        trio.TooSlowError: (UNAVAILABLE, lambda _: f"no server of {shown(hosts)} answers"),
-        NoAuth: (REFUSED, lambda _: no_super),
-        Unimplemented: (REFUSED, lambda _: another),
-        OperationTimeout: (UNAVAILABLE, lambda _: stuck),
+        trio.TooSlowError: (UNAVAILABLE, f"no server of {shown(hosts)} answers"),
+        NoAuth: (REFUSED, no_super),
+        Unimplemented: (REFUSED, another),
+        OperationTimeout: (UNAVAILABLE, stuck),
         ZooKeeperError: (
             UNAVAILABLE,
-            lambda error: with_reasons(f"the backup was given up: {type(error).__name__}", error),
+            lambda error: with_reasons(f"the backup failed: {type(error).__name__}", error),
         ),
         OSError: (REFUSED, lambda error: f"{file} cannot be written: {error.strerror}"),
         (DataFolderError, ValueError): (WRONG, str),
@@ -117,24 +96,11 @@ def _ends(file: str, hosts: str) -> Ends:
 
 
 @backup.command()
-@click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
+@click.argument("folder", type=FOLDER)
 @hosts_option
-@click.option(
-    "--every",
-    "every_s",
-    default="1d",
-    show_default=True,
-    callback=in_seconds("s"),
-    help="How often a backup is made: 12h, 1d.",
-)
-@click.option(
-    "--keep",
-    default=7,
-    show_default=True,
-    type=click.IntRange(min=1),
-    help="How many backups are kept, with the log since the oldest.",
-)
-@click.option("--hook", help="A command line that copies FOLDER elsewhere; runs every minute.")
+@duration_option("--every", "every_s", default="1d", help="The time between backups: 12h, 1d.")
+@option("--keep", default=7, type=click.IntRange(min=1), help="Backups to keep, with their logs.")
+@option("--hook", metavar="COMMAND", help="Copies FOLDER elsewhere; runs at most once a minute.")
 def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None) -> None:
     """Keep backups in FOLDER, with every write between them, until stopped.
 
@@ -144,18 +110,15 @@ def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None
     Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
     be used; 69 no server answers.
     """
-    with explained(_ends(str(folder), hosts)):
-        archive = ArchiveWriter(folder)
-        try:
-            trio.run(followed, client_config(hosts), archive, Habits(every_s, keep, hook))
-        finally:
-            archive.close()
+    options = FollowOptions(every_s, keep, hook)
+    with explained(_ends(str(folder), hosts)), closing(ArchiveWriter(folder)) as archive:
+        run_connected(client_config(hosts), lambda zk: Following(zk, archive, options).run())
 
 
 @backup.command()
 @click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
-@click.option("--json", "as_json", is_flag=True, help="Print what it holds as JSON.")
-@click.option("--rehearse", is_flag=True, help="Restore it, too, into a folder that is removed.")
+@json_option()
+@flag("--rehearse", help="Also restore it into a temporary folder.")
 def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
     """Read all of FILE, and report whether it is intact and what it holds.
 
@@ -178,8 +141,7 @@ def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
 
 
 def _check_file(file: Path, *, as_json: bool, rehearse: bool) -> None:
-    opened_file = sys.stdin.buffer if str(file) == STANDARD else file.open("rb")
-    with opened_file, progress("check") as advance:
+    with source(str(file)) as opened_file, progress("check") as advance:
         if rehearse:
             summary = rehearse_file(opened_file, advance)
         else:
@@ -201,25 +163,24 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
     else:
         for each in stretches:
             print(f"{folder} has every moment {_shown(each)}")
-    if not _tell_damage(found, stretches):
+    if not _report_damage(found, stretches):
         sys.exit(REFUSED)
     if not stretches:
         give_up(f"{folder} holds no backup", REFUSED)
     said = sys.stderr if as_json else sys.stdout
     if rehearse:
         with progress("rehearsal") as advance:
-            print(
-                f"{folder} was restored: {described(rehearse_folder(folder, advance))}", file=said
-            )
+            summary = rehearse_folder(folder, advance)
+        print(f"{folder} was restored: {described(summary)}", file=said)
         try:
             note_rehearsal(folder, int(time.time()))
         except OSError as error:
-            warn(f"the alert does not learn of it: {folder} cannot be written: {error.strerror}")
+            warn(f"the rehearsal is not recorded: {folder} cannot be written: {error.strerror}")
     elif last_s := rehearsed_s(folder):
         print(f"its restore was last rehearsed {shown_time(1000 * last_s)}", file=said)
 
 
-def _tell_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
+def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
     """Report all damage in a folder. Return True if none of it costs data."""
     losses = {each.loss: each for each in stretches if each.loss is not None}
     for loss, stretch in losses.items():
@@ -232,9 +193,9 @@ def _tell_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
             is_whole = False
             warn(str(damage))
         elif damage.is_torn_end:
-            warn(f"{damage}, as when the follower was ended just then. That is no damage")
+            warn(f"{damage}, as when `--follow` is stopped during a write. That is no damage")
         else:
-            warn(f"{damage}. The times that are listed are whole without that")
+            warn(f"{damage}. The periods listed can be restored without it")
     return is_whole
 
 

@@ -2,13 +2,12 @@
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from coord.cli.console import Advance, shown_time
-from coord.cli.servers import connected
-from coord.client import Client, ClientConfig
+from coord.client import Client
 from coord.client.administration import backup_piece, backup_pieces
 from coord.storage.backups import BackupReader, BackupSummary
 from coord.storage.environment import whole_file
@@ -37,10 +36,9 @@ def opened(file: str) -> Iterator[BinaryIO]:
             yield target
 
 
-async def copied(config: ClientConfig, target: BinaryIO, advance: Advance) -> BackupSummary:
-    """Connect, and download a backup."""
-    async with connected(config) as zk:
-        return await copy(zk, target, advance)
+def source(file: str) -> AbstractContextManager[BinaryIO]:
+    """Open a backup for reading."""
+    return nullcontext(sys.stdin.buffer) if file == STANDARD else Path(file).open("rb")
 
 
 async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
@@ -89,3 +87,8 @@ def described(summary: BackupSummary) -> str:
         f"zxid 0x{summary.zxid:x}, {summary.znodes} znodes, {summary.data_bytes} bytes, digest"
         f" {summary.digest}, taken {shown_time(summary.taken_ms)}"
     )
+
+
+def report(file: str, summary: BackupSummary) -> None:
+    """Describe a backup that was written; on standard error if the backup itself is the output."""
+    print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)

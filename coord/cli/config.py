@@ -1,20 +1,21 @@
 """`coord config`: synchronizes a folder of files and a subtree of znodes, in either direction."""
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, with_reasons
-from coord.cli.reviewing import confirm, dry_run_option, in_session, show, yes_option
+from coord.cli.options import EXISTING_FOLDER, FOLDER, combined, flag, option
+from coord.cli.reviewing import confirm, file_error, in_session, review_options, show
 from coord.cli.servers import client_config, hosts_option
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.syntax import UsageError
 from coord.client import Acl, Client, ClientConfig, ConnectionLoss
 from coord.client.config import refuse_odd_path
-from coord.difference import difference, visible
+from coord.difference import difference, first_few, visible
 from coord.publishing.applying import (
     ApplyPlan,
     plan_apply,
@@ -25,7 +26,6 @@ from coord.publishing.applying import (
 from coord.publishing.edits import (
     ChangedMeanwhile,
     PublishError,
-    ZnodeEdit,
     commit,
     require_unchanged,
     transactions_of,
@@ -36,12 +36,10 @@ from coord.publishing.subtree import LiveSubtree, read_subtree
 
 DIFFERS: Final = 1
 """The exit status of `diff`, as in diff(1)."""
-NAMED_MAX: Final = 10
-"""Lists that need no approval are cut off after this many names."""
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
     (PublishError, UsageError, ValueError): (WRONG, lambda e: visible(with_reasons(str(e), e))),
-    OSError: (WRONG, lambda e: visible(f"{e.filename}: {e.strerror}" if e.filename else str(e))),
+    OSError: (WRONG, file_error),
 }
 
 
@@ -54,20 +52,17 @@ def config() -> None:
     """
 
 
-def _folder_and_path(*, must_exist: bool) -> Callable[[Callable[..., None]], Any]:
-    kind = click.Path(exists=must_exist, file_okay=False, path_type=Path)
-    folder, path = click.argument("folder", type=kind), click.argument("path")
-    return lambda command: folder(path(hosts_option(command)))
-
-
-delete_option = click.option("--delete", is_flag=True, help="Delete the znodes that FOLDER lacks.")
-check_option = click.option("--no-check", is_flag=True, help="Take *.json files that are no JSON.")
+_path = combined(click.argument("path"), hosts_option)
+_comparison = combined(
+    click.argument("folder", type=EXISTING_FOLDER),
+    _path,
+    flag("--delete", help="Delete the znodes that FOLDER lacks."),
+    flag("--no-check", help="Accept *.json files that are not valid JSON."),
+)
 
 
 @config.command()
-@_folder_and_path(must_exist=True)
-@delete_option
-@check_option
+@_comparison
 def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -> None:
     """Show what `coord config apply` would change at and below PATH.
 
@@ -80,13 +75,10 @@ def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -
 
 
 @config.command()
-@_folder_and_path(must_exist=True)
-@delete_option
-@check_option
-@click.option("--plan", "approved", help="Write only if `diff` has shown this plan; do not ask.")
-@click.option("--acl", help="For new znodes, as scheme:id:cdrwa,...  [default: the parent's]")
-@dry_run_option
-@yes_option
+@_comparison
+@option("--plan", "approved", help="Write without asking, if `diff` still prints this plan.")
+@option("--acl", help="The ACL of new znodes: scheme:id:cdrwa,...  [default: the parent's]")
+@review_options
 def apply(
     folder: Path, path: str, hosts: str, approved: str | None, acl: str | None, **flags: bool
 ) -> None:
@@ -107,20 +99,16 @@ def apply(
     if approved is None and not flags["yes"]:
         confirm("Apply?")
     settings = client_config(hosts)
-
-    async def write(zk: Client) -> None:
-        await _write(zk, (await with_acls(zk, plan, named)).edits, settings)
-
-    in_session(hosts, settings, write)
+    in_session(hosts, settings, lambda zk: _write(zk, plan, named, settings))
     print("applied")
 
 
 @config.command()
-@_folder_and_path(must_exist=False)
-@click.option("--delete", is_flag=True, help="Delete the files whose znodes do not exist.")
-@click.option("--force", is_flag=True, help="Overwrite changes that are not committed to git.")
-@dry_run_option
-@yes_option
+@click.argument("folder", type=FOLDER)
+@_path
+@flag("--delete", help="Delete the files whose znodes do not exist.")
+@flag("--force", help="Overwrite changes that are not committed to git.")
+@review_options
 def fetch(folder: Path, path: str, hosts: str, **flags: bool) -> None:
     """Write the znodes at and below PATH to the files of FOLDER, after showing the diff and asking.
 
@@ -140,7 +128,7 @@ def fetch(folder: Path, path: str, hosts: str, **flags: bool) -> None:
         overwritten = [file for edit in plan.edits if (file := edit.overwritten)]
         if not flags["force"] and (unsaved := uncommitted(folder, overwritten)):
             give_up(
-                f"uncommitted changes would be lost in {visible(_some([*map(str, unsaved)]))}:"
+                f"uncommitted changes would be lost in {visible(first_few([*map(str, unsaved)]))}:"
                 " commit them, or overwrite them with --force. Nothing was written",
                 REFUSED,
             )
@@ -186,21 +174,19 @@ def _show(
         old, new = (getattr(side, "data", side) for side in (before, after))
         show(f"{verb} {name}", difference(old, new))
     if kept:
-        show(f"kept, though the other side lacks it: {_some(kept)}")
+        show(f"kept, though the other side lacks it: {first_few(kept)}")
     for reason in dict.fromkeys(left_alone.values()):
         paths = [path for path, its in left_alone.items() if its == reason]
-        show(f"left alone, {reason}: {_some(paths)}")
+        show(f"left alone, {reason}: {first_few(paths)}")
     summary = ", ".join(f"{count} to {verb}" for verb, count in counts.items() if count)
     print(summary or "nothing to change")
 
 
-def _some(names: Sequence[str]) -> str:
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more:,} more" if more > 0 else "")
-
-
-async def _write(zk: Client, edits: Sequence[ZnodeEdit], settings: ClientConfig) -> None:
+async def _write(
+    zk: Client, plan: ApplyPlan, acl: Sequence[Acl] | None, settings: ClientConfig
+) -> None:
     """Write all edits; an error gets a note on how many were written."""
+    edits = (await with_acls(zk, plan, acl)).edits
     transactions, done = [*transactions_of(edits, len(settings.hosts.chroot.encode()))], 0
     try:
         if len(transactions) > 1:

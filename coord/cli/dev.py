@@ -15,8 +15,9 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import NoReturn
+from typing import Any, NoReturn
 
+import attrs
 import click
 import trio
 
@@ -26,6 +27,7 @@ from coord.cli.console import WRONG, give_up
 from coord.cli.guardian import KILL
 from coord.cli.hangups import Hangups
 from coord.cli.hold import GuardianProcess
+from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, flag, option
 from coord.cli.running import Child, start_child, start_failure, taken_signals
 from coord.cli.servers import monitor
 from coord.cli.stderr import log_options
@@ -47,52 +49,43 @@ _ENDING = (signal.SIGINT, signal.SIGTERM)
 """These stop the ensemble. `Hangups` turns a terminal's hang-up into SIGTERM."""
 
 
-@click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@click.option("--replicas", default=3, show_default=True, type=click.IntRange(1, 15))
-@click.option("--quorums", default="majority", show_default=True, help="Text of a quorum system.")
-@click.option("--data", type=click.Path(path_type=Path), help="Keep the data in this folder.")
-@click.option("--host", default="127.0.0.1", show_default=True, help="As ::1: where to listen.")
-@click.option("--port", default=2181, show_default=True, type=click.IntRange(1, 64000))
-@click.option("--ttl", is_flag=True, help="Permit znodes with a time to live.")
-@click.option("--console", is_flag=True, help="Serve a page that shows the ensemble.")
+@click.command(context_settings=BEFORE_COMMAND)
+@option("--replicas", default=3, type=click.IntRange(1, 15), help="The number of replicas.")
+@option("--quorums", default="majority", help="The quorum system.")
+@option("--data", type=PATH, help="Keep the data in this folder instead of a temporary one.")
+@option("--host", default="127.0.0.1", help="The address to listen on; ::1 for IPv6.")
+@option("--port", default=2181, type=click.IntRange(1, 64000), help="Replica 1's client port.")
+@flag("--ttl", help="Permit znodes with a time to live.")
+@flag("--console", help="Serve a web page that shows the ensemble.")
 @log_options
-@click.argument("command", nargs=-1, type=click.UNPROCESSED)
-def dev(  # noqa: PLR0913 - one for each option
-    replicas: int,
-    quorums: str,
-    data: Path | None,
-    host: str,
-    port: int,
-    ttl: bool,  # noqa: FBT001 - click's way
-    console: bool,  # noqa: FBT001
-    command: tuple[str, ...],
-    **log: str,
+@command_argument()
+def dev(
+    replicas: int, quorums: str, data: Path | None, command: tuple[str, ...], **options: Any
 ) -> None:
     """Run a local ensemble for development until Ctrl-C, or as long as COMMAND runs.
 
     COMMAND finds the addresses in COORD_HOSTS. Its exit status becomes that of `coord dev`.
     """
+    _refuse_bad_quorums(quorums, replicas)
     try:
-        parse(quorums, range(1, replicas + 1))
-    except QuorumError as error:
-        _refuse(f"--quorums {excerpt(quorums)}: {error}")
-    try:
-        first = Address.parse(f"[{host.strip('[]')}]:{port}")
+        first = Address.parse(f"[{options['host'].strip('[]')}]:{options['port']}")
     except ValueError as error:
         _refuse(f"--host: {error}")
-    _refuse_taken_ports(first, replicas, console=console)
+    clients = _free_addresses(first, 0, replicas)
+    peers = _free_addresses(first, PEER_PORT_OFFSET, replicas)
+    consoles = _free_addresses(first, CONSOLE_PORT_OFFSET, replicas if options["console"] else 0)
+    rules = [f"quorums = {_quoted(quorums)}", f"ttl = {str(options['ttl']).lower()}"]
+    log = [f"--log-{name}={options[f'log_{name}']}" for name in ("level", "format")]
+    environment = os.environ | {"PYTHONPATH": _python_path()} | ({} if data else {SCRATCH: "1"})
     hangups: Hangups = click.get_current_context().obj
     with _folder(data, replicas) as folder, _Signals() as signals:
         status = 0
-        ensemble = _Ensemble(folder, replicas, _rules(quorums, ttl=ttl), first, log)
-        ensemble.environment |= {} if data else {SCRATCH: "1"}
-        hangups.pass_on(ensemble.rotate_logs)
+        ensemble = _Ensemble(folder, rules, clients, peers, consoles)
+        hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))  # they log to the same file
         if command:
             hangups.keep_nohup()
-        if console:
-            ensemble.serve_consoles()
         try:
-            ensemble.start(signals)
+            ensemble.start(log, environment, signals)
             if command:
                 status = trio.run(_run_beside, command, ensemble.hosts, signals)
             else:
@@ -101,119 +94,107 @@ def dev(  # noqa: PLR0913 - one for each option
                     ensemble.wait()
                 status = 1  # all replicas have exited by themselves
         except _EndedError as ended:
-            status = 128 + ended.number if command else 0
+            status = 128 + ended.args[0] if command else 0
         finally:
             ensemble.stop()
     sys.exit(status)
 
 
-def _refuse_taken_ports(first: Address, replicas: int, *, console: bool) -> None:
-    for offset in (0, PEER_PORT_OFFSET, *([CONSOLE_PORT_OFFSET] if console else [])):
-        for number in _ports(first.port + offset, replicas):
-            if fault := _fault(first.host, number):
-                _refuse(fault)
+def _refuse_bad_quorums(quorums: str, replicas: int) -> None:
+    try:
+        parse(quorums, range(1, replicas + 1))
+    except QuorumError as error:
+        _refuse(f"--quorums {excerpt(quorums)}: {error}")
 
 
-def _rules(quorums: str, *, ttl: bool) -> list[str]:
-    return [f"quorums = {_quoted(quorums)}", f"ttl = {str(ttl).lower()}"]
+def _free_addresses(first: Address, offset: int, count: int) -> list[Address]:
+    """Return consecutive addresses from `offset` ports above `first`. Exit if one is in use."""
+    host, ports = first.host, range(first.port + offset, first.port + offset + count)
+    for port in ports:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((host, port))
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    _refuse(f"port {port} on {host} is in use; choose other ports with --port")
+                _refuse(f"--host {host}: {error.strerror}")
+    return [Address(host, port) for port in ports]
 
 
 class _EndedError(Exception):
-    """A signal asks the ensemble to stop."""
-
-    def __init__(self, number: int) -> None:
-        super().__init__(number)
-        self.number = number
+    """A signal, whose number is the argument, asks the ensemble to stop."""
 
 
+@attrs.define
 class _Ensemble:
     """The processes of the replicas."""
 
-    def __init__(
-        self,
-        folder: Path,
-        replicas: int,
-        rules: Sequence[str],
-        first: Address,
-        log: Mapping[str, str],
+    folder: Path
+    rules: Sequence[str]
+    """The lines of the configuration that all replicas share."""
+    clients: Sequence[Address]
+    peers: Sequence[Address]
+    consoles: Sequence[Address]
+    processes: dict[int, subprocess.Popen[bytes]] = attrs.Factory(dict)
+    _guards: ExitStack = attrs.Factory(ExitStack)
+    """Without prctl, a guardian kills each replica if this process is killed."""
+
+    @property
+    def hosts(self) -> str:
+        return ",".join(map(str, self.clients))
+
+    def start(
+        self, log: Sequence[str], environment: Mapping[str, str], signals: "_Signals"
     ) -> None:
-        """`first` is replica 1's client address. `log` holds options for `coord serve`.
-
-        `rules` are the lines of the configuration that all replicas share.
-        """
-        self._options = [f"--{key.replace('_', '-')}={value}" for key, value in log.items()]
-        self._folder = folder
-        self._rules = rules
-        host, port = first.host, first.port
-        self._clients = [Address(host, number) for number in _ports(port, replicas)]
-        port += PEER_PORT_OFFSET
-        self._peers = [Address(host, number) for number in _ports(port, replicas)]
-        self._processes: list[subprocess.Popen[bytes]] = []
-        self._guards = ExitStack()
-        """Without prctl, a guardian kills each replica if this process is killed."""
-        self.hosts = ",".join(map(str, self._clients))
-        self.environment = os.environ | {"PYTHONPATH": _python_path()}
-        self.consoles: list[Address] = []
-
-    def serve_consoles(self) -> None:
-        """Give each replica that is started from now on an admin address."""
-        self.consoles = [
-            Address(each.host, each.port + CONSOLE_PORT_OFFSET) for each in self._clients
-        ]
-
-    def start(self, signals: "_Signals") -> None:
-        """Start all replicas and wait until the ensemble serves."""
-        for place in range(len(self._clients)):
-            path = self._folder / f"replica-{place + 1}.toml"
+        """Start all replicas with these log options, and wait until the ensemble serves."""
+        for replica in range(1, len(self.clients) + 1):
+            path = self.folder / f"replica-{replica}.toml"
             try:
                 path.touch(0o600)
-                path.write_text(self._config(place + 1), encoding="utf-8")
+                path.write_text(self._config(replica), encoding="utf-8")
             except OSError as error:
                 _refuse(f"cannot write {path}: {error.strerror}; name another folder with --data")
             guard = None if _prctl else self._guards.enter_context(GuardianProcess())
-            self._processes.append(
-                subprocess.Popen(
-                    # -P: import the installed coord, not sources in the current folder.
-                    [sys.executable, "-P", "-m", "coord", "serve", *self._options, str(path)],
-                    env=self.environment,
-                    start_new_session=True,
-                    preexec_fn=partial(_prepare_replica, guard),
-                )
+            self.processes[replica] = subprocess.Popen(
+                # -P: import the installed coord, not sources in the current folder.
+                [sys.executable, "-P", "-m", "coord", "serve", *log, str(path)],
+                env=environment,
+                start_new_session=True,
+                preexec_fn=partial(_prepare_replica, guard),
             )
         deadline = time.monotonic() + SERVES_WITHIN_S
         with signals.raised():
-            while not all(map(_serves, self._clients)):
-                self.check()
+            while not all(map(_serves, self.clients)):
+                for line in self._exits():  # the replica has printed its reason
+                    self.stop()
+                    _refuse(line)
                 if time.monotonic() > deadline:
                     _refuse(f"the ensemble did not serve within {SERVES_WITHIN_S:.0f} s")
                 time.sleep(0.05)
 
-    def check(self) -> None:
-        """Exit if a replica has exited. The replica has printed its reason."""
-        for place, process in enumerate(self._processes, 1):
-            if process.poll() is not None:
-                self.stop()
-                _refuse(f"replica {place} ended with status {process.returncode}")
-
     def wait(self) -> None:
         """Report each replica that exits, without restarting it. Return when all have exited."""
-        reported: set[int] = set()
-        while len(reported) < len(self._processes):
-            for place, process in enumerate(self._processes, 1):
-                if process.poll() is not None and place not in reported:
-                    reported.add(place)
-                    print(f"replica {place} ended with status {process.returncode}", flush=True)
+        reported: set[str] = set()
+        while len(reported) < len(self.processes):
+            for line in self._exits():
+                if line not in reported:
+                    reported.add(line)
+                    print(line, flush=True)
             time.sleep(0.2)
+
+    def _exits(self) -> Iterator[str]:
+        for replica, process in self.processes.items():
+            if process.poll() is not None:
+                yield f"replica {replica} ended with status {process.returncode}"
 
     def stop(self) -> None:
         """Stop all replicas. Another signal kills them at once."""
         for number in _ENDING:
-            signal.signal(number, self._kill)
-        for process in self._processes:
-            if process.poll() is None:
-                process.terminate()
+            signal.signal(number, lambda *_: self.signal(KILL))
+        self.signal(signal.SIGTERM)
         deadline = time.monotonic() + ENDS_WITHIN_S
-        for process in self._processes:
+        for process in self.processes.values():
             try:
                 process.wait(max(0.0, deadline - time.monotonic()))
             except subprocess.TimeoutExpired:
@@ -221,38 +202,21 @@ class _Ensemble:
                 process.wait()
         self._guards.close()
 
-    def rotate_logs(self) -> None:
-        """Make the replicas reopen their log, which is the file that this process writes to."""
-        for process in self._processes:
-            process.send_signal(unix.SIGHUP)
-
-    def _kill(self, _signal: int, _frame: object) -> None:
-        for process in self._processes:
-            process.kill()
-
-    def processes(self) -> str:
-        """Process ids for people who want to kill one."""
-        return ", ".join(
-            f"replica {place}: pid {process.pid}"
-            for place, process in enumerate(self._processes, 1)
-        )
+    def signal(self, number: int) -> None:
+        """Send a signal to each replica that runs."""
+        for process in [*self.processes.values()]:
+            process.send_signal(number)
 
     def _config(self, own: int) -> str:
-        folder = (self._folder / f"replica-{own}").resolve()
+        folder = (self.folder / f"replica-{own}").resolve()
         lines = [
             f"id = {own}",
             f"data_dir = {_quoted(str(folder).replace('$', '$$'))}",
-            *self._rules,
+            *self.rules,
             *[f'admin_address = "{place}"' for place in self.consoles[own - 1 : own]],
         ]
-        for place, (client, peer) in enumerate(zip(self._clients, self._peers, strict=True), 1):
-            lines += [
-                "",
-                "[[replicas]]",
-                f"id = {place}",
-                f'peer = "{peer}"',
-                f'client = "{client}"',
-            ]
+        for place, (client, peer) in enumerate(zip(self.clients, self.peers, strict=True), 1):
+            lines += ["\n[[replicas]]", f"id = {place}", f'peer = "{peer}"', f'client = "{client}"']
         return "\n".join(lines) + "\n"
 
 
@@ -292,10 +256,11 @@ def _prepare_replica(guard: GuardianProcess | None) -> None:
 
 def _greeting(ensemble: _Ensemble) -> str:
     shown = "".join(f"Console: http://{place}/console\n" for place in ensemble.consoles[:1])
+    pids = ", ".join(f"replica {n}: pid {each.pid}" for n, each in ensemble.processes.items())
     program = "coord" if shutil.which("coord") else f"{sys.executable} -m coord"
     return (
         f"Serving on {ensemble.hosts}\n{shown}"
-        f"({ensemble.processes()})\n"
+        f"({pids})\n"
         "Try, in another terminal:\n"
         f"  {program} status --hosts {ensemble.hosts}\n"
         f"  {program} shell --hosts {ensemble.hosts} -- create /hello world\n"
@@ -311,26 +276,7 @@ def _refuse(sentence: str) -> NoReturn:
 def _python_path() -> str:
     """Return a PYTHONPATH that makes the replicas run the same coord as this process."""
     own = str(Path(coord.__file__).resolve().parents[1])
-    inherited = os.environ.get("PYTHONPATH")
-    return own if not inherited else os.pathsep.join((own, inherited))
-
-
-def _ports(first: int, count: int) -> list[int]:
-    return list(range(first, first + count))
-
-
-def _fault(host: str, port: int) -> str:
-    """Return why a replica cannot listen there, or ""."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except OSError as error:
-            if error.errno == errno.EADDRINUSE:
-                return f"port {port} on {host} is in use; choose other ports with --port"
-            return f"--host {host}: {error.strerror}"
-    return ""
+    return os.pathsep.join(filter(None, (own, os.environ.get("PYTHONPATH"))))
 
 
 def _serves(place: Address) -> bool:

@@ -7,28 +7,30 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.algorithm import algorithm_option
 from coord.cli.console import NOT_YET, warn
+from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     ReconfigClient,
     ReconfigError,
     abilities,
-    change_options,
+    connecting,
+    dry_run_option,
     run_reconfig,
-    tell_phases,
 )
+from coord.cli.servers import hosts_option
 from coord.state.passwords import Algorithms, digest_id
 from coord.wire.requests import AlterReply
 
 
 @click.command()
-@click.option("--ttl/--no-ttl", default=None, help="Whether znodes may have a time to live.")
-@click.option("--super-digest", metavar="TEXT", help='The super user, "super:HASH"; "": none.')
-@click.option("--super-password", is_flag=True, help="Ask for a new password of the super user.")
-@algorithm_option("What passwords are hashed with, as SHA3-256; several with commas.")
-@click.option("--json", "as_json", is_flag=True, help="Print the settings as JSON.")
-@change_options
+@option("--ttl/--no-ttl", default=None, help="Whether znodes may have a time to live.")
+@option("--super-digest", metavar="TEXT", help='Set the super user to "super:HASH"; "" removes it.')
+@flag("--super-password", help="Prompt for the super user's new password.")
+@algorithm_option("The hash for passwords, such as SHA3-256. Separate several with commas.")
+@json_option()
+@dry_run_option
+@hosts_option
 def settings(  # noqa: PLR0913 - one for each option
     *,
     ttl: bool | None,
@@ -103,30 +105,27 @@ def leader() -> None:
 
 
 @leader.command()
-@click.argument("replica", type=click.IntRange(1, 255))
-@change_options
-def move(replica: int, dry_run: bool, hosts: str) -> None:  # noqa: FBT001 - click's way
+@click.argument("replica", type=REPLICA_ID)
+@dry_run_option
+@connecting
+async def move(reconfig: ReconfigClient, *, replica: int, dry_run: bool) -> None:
     """Hand the leadership over to REPLICA.
 
     Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
     became the leader.
     """
-
-    async def work(reconfig: ReconfigClient) -> None:
-        wanted = f"leader={replica}"
-        now = await reconfig.preview(wanted)
-        if now.leader == replica:
-            print(f"replica {replica} leads")
-            return
-        print(f"before: replica {now.leader} leads; {abilities(now.before)}")
-        print("during: writes wait until the new leader is confirmed; reads go on")
-        print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
-        if not dry_run:
-            await reconfig.change(wanted)
-            await _await_leader(reconfig, replica)
-            print(f"replica {replica} leads")
-
-    run_reconfig(hosts, work)
+    wanted = f"leader={replica}"
+    now = await reconfig.preview(wanted)
+    if now.leader == replica:
+        print(f"replica {replica} leads")
+        return
+    print(f"before: replica {now.leader} leads; {abilities(now.before)}")
+    print("during: writes wait until the new leader is confirmed; reads go on")
+    print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
+    if not dry_run:
+        await reconfig.change(wanted)
+        await _await_leader(reconfig, replica)
+        print(f"replica {replica} leads")
 
 
 async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
@@ -141,19 +140,14 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
 
 @click.command(name="set")
 @click.argument("text")
-@change_options
-def set_command(text: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001 - click's way
+@dry_run_option
+@connecting
+async def set_command(reconfig: ReconfigClient, *, text: str, dry_run: bool) -> None:
     """Change the ensemble's quorum system to TEXT while it serves.
 
     Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
     another change is in progress.
     """
-
-    async def work(reconfig: ReconfigClient) -> None:
-        reply = await reconfig.preview(f"quorums={text}")
-        tell_phases(reply.before, reply.after)
-        if not dry_run:
-            await reconfig.change(f"quorums={text}")
-            print(f"quorums: {reply.after.quorums}")
-
-    run_reconfig(hosts, work)
+    reply = await reconfig.show_and_change(f"quorums={text}", dry_run=dry_run)
+    if not dry_run:
+        print(f"quorums: {reply.after.quorums}")

@@ -7,6 +7,7 @@ import click
 
 from coord.cli.console import REFUSED, WRONG, give_up, progress
 from coord.cli.data_errors import data_errors
+from coord.cli.options import FOLDER
 from coord.state.genesis import settings_of
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.tree import DataTree
@@ -18,7 +19,7 @@ from coord.zookeeper.folder import VERSION
 
 @click.command()
 @click.argument("file", type=click.File("rb"))
-@click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
+@click.argument("folder", type=FOLDER)
 def export(file: BinaryIO, folder: Path) -> None:
     """Convert the backup in FILE into FOLDER, a dataDir for new ZooKeeper servers.
 
@@ -53,6 +54,6 @@ def _digest_advice(algorithms: Algorithms) -> str:
     if len(algorithms) == 1:
         return f"{hashed}: write {line}{algorithms[0]} into each zoo.cfg"
     return (
-        f"{hashed}, and ZooKeeper takes one algorithm: write {line}NAME into each zoo.cfg. No"
-        " password fits ACL entries hashed with another one there"
+        f"{hashed}, and ZooKeeper takes one algorithm: write {line}NAME into each zoo.cfg. ACL"
+        " entries hashed with another algorithm will match no password"
     )

@@ -6,7 +6,6 @@ from math import isinf
 from typing import Any
 
 import attrs
-from rich.console import Console
 from rich.table import Table
 
 from coord.cli.console import table_console
@@ -17,6 +16,19 @@ from coord.quorums.planning import Analysis, Assumptions, Outlook
 from coord.quorums.text import Counting
 
 SETS_SHOWN = 4
+_NOTES = (
+    "may fail: how many replicas, whichever they are, while commits / elections still work",
+    "F: the size of a fast quorum, which commits without the leader (all voters: All Aboard)",
+)
+_MODEL_NOTES = (
+    "x: multiples of a reply's mean delay, with random delays; give yours with --delays FILE",
+    *_NOTES,
+    "a fast quorum pays between distant sites: --delays FILE shows where, and how much",
+)
+_MEASURED_NOTES = (
+    *_NOTES,
+    "write: a client's wait for a write through the leader; fast: its wait with a fast quorum",
+)
 
 
 def record(analysis: Analysis) -> dict[str, Any]:
@@ -30,19 +42,15 @@ def record(analysis: Analysis) -> dict[str, Any]:
 
 def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assumptions) -> None:
     """Print election and replication side by side, then the figures for both."""
-    table = Table(box=None)
-    for heading in ("", "election", "replication"):
-        table.add_column(heading)
+    table = Table("", "election", "replication", box=None)
+    expressions = (system.elects, system.replicates)
     sides = (analysis.election, analysis.replication)
     rows: list[tuple[str, list[str]]] = [
         ("minimal quorums", [str(side.quorums) for side in sides]),
-        ("for example", [examples(side) for side in (system.elects, system.replicates)]),
+        ("for example", [examples(side) for side in expressions]),
         ("smallest", [str(side.smallest) for side in sides]),
-        ("any so many may be down", [str(side.resilience) for side in sides]),
-        (
-            "stops when these are down",
-            [examples(s.dual()) for s in (system.elects, system.replicates)],
-        ),
+        ("failures tolerated", [str(side.resilience) for side in sides]),
+        ("stops when these are down", [examples(side.dual()) for side in expressions]),
         ("load of the busiest", [f"{side.load:.3f}" for side in sides]),
         ("capacity", [f"{side.capacity:.2f}" for side in sides]),
         (f"unavailable, p={assumptions.p:g}", [f"{side.unavailable:.2g}" for side in sides]),
@@ -51,11 +59,9 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
         table.add_row(name, *cells)
     console = table_console()
     console.print(table)
-    unit = _unit(assumptions)
+    unit = "mean reply delays" if assumptions.delays is None else "ms"
     console.print(f"copies at commit: {analysis.copies}")
-    console.print(
-        f"slack: {analysis.slack} (so many disks may forget unnoticed, and quorums still meet)"
-    )
+    console.print(f"slack: {analysis.slack} (quorums still meet if so many disks lose data)")
     for line in _without_leader(system, analysis):
         console.print(line)
     console.print(f"commit waits {analysis.commit_wait:.3g} {unit}, {_failover(analysis, unit)}")
@@ -76,7 +82,7 @@ def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) 
     console.print(table)
     if len(found) < total:
         console.print(f"{total - len(found)} more with --all")
-    _print_notes(console, is_measured=is_measured)
+    console.print(*(_MEASURED_NOTES if is_measured else _MODEL_NOTES), sep="\n")
 
 
 def _columns(*, is_measured: bool) -> dict[str, Callable[[Analysis], str]]:
@@ -101,40 +107,16 @@ def _columns(*, is_measured: bool) -> dict[str, Callable[[Analysis], str]]:
     return columns
 
 
-def _print_notes(console: Console, *, is_measured: bool) -> None:
-    if not is_measured:
-        console.print(
-            "x: in mean delays of a reply, which are random; measure yours: --delays FILE"
-        )
-    console.print(
-        "may fail: so many, whichever they are, while a leader commits / while one can be elected"
-    )
-    console.print(
-        "F: so many voters may commit without the leader (all of them: All Aboard), if the system "
-        "names them"
-    )
-    if not is_measured:
-        console.print("that pays between sites far apart: --delays FILE says where, and how much")
-    else:
-        console.print(
-            "write: until a client at any replica has its answer, through the leader; fast: if F "
-            "voters committed without it. That pays where it is less"
-        )
-
-
 def print_outlook(outlook: Outlook) -> None:
     """Print what still works, what is missing, and what each further failure would stop."""
     now = outlook.now
+    for_commits, for_elections = outlook.missing_for_commits, outlook.missing_for_elections
     console = table_console()
     rows = [
-        ("a leader that is up commits", now.commits, outlook.missing_for_commits),
-        ("it confirms reads", now.reads, outlook.missing_for_commits),
-        ("a candidate is elected", now.elects, outlook.missing_for_elections),
-        (
-            "a leader that is down is replaced",
-            now.replaces,
-            outlook.missing_for_elections or outlook.missing_for_commits,
-        ),
+        ("a leader that is up commits", now.commits, for_commits),
+        ("it confirms reads", now.reads, for_commits),
+        ("a candidate is elected", now.elects, for_elections),
+        ("a leader that is down is replaced", now.replaces, for_elections or for_commits),
     ]
     listed = ", ".join(map(str, outlook.down)) or "nobody"
     console.print(f"{outlook.text}, down: {listed}")
@@ -143,7 +125,7 @@ def print_outlook(outlook: Outlook) -> None:
         table.add_row(name, "yes" if is_possible else f"no, it needs {missing}")
     console.print(table)
     if not outlook.next_failures:
-        console.print("no single further failure stops anything more")
+        console.print("one more failure stops nothing else")
     for failure in outlook.next_failures:
         console.print(f"if {failure.replica} fails too, this stops: {', '.join(failure.stops)}")
 
@@ -175,8 +157,8 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         )
     if analysis.client_wait is None or analysis.fast_wait is None:
         yield (
-            "to commit without the leader pays between sites far apart, for writes that rarely "
-            "meet, where R is 3 or more; --delays FILE computes it"
+            "committing without the leader pays between distant sites, if writes rarely "
+            "collide and R is 3 or more; --delays FILE computes it"
         )
     else:
         does_pay = analysis.fast_wait < analysis.client_wait
@@ -188,14 +170,14 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         if does_pay and isinstance(system, Counting) and fast is None:
             sizes = f"L={system.election} R={system.replication} F={analysis.fast}"
             yield f'for that give the ensemble "simple {sizes}"'
-    if fast is not None and _needs_every_word(system.members, fast):
+    if fast is not None and _needs_every_voter(system.members, fast):
         yield (
-            "a voter that dies while writes meet may stop all writes until it is back: a larger "
+            "a voter that dies while writes collide may stop all writes until it is back: a larger "
             "fast quorum avoids that"
         )
 
 
-def _needs_every_word(voters: Sequence[int], fast: Expression) -> bool:
+def _needs_every_voter(voters: Sequence[int], fast: Expression) -> bool:
     """Return True if closing a window can need the answer of every voter."""
     try:
         return len(voters) > 1 and any(
@@ -206,11 +188,7 @@ def _needs_every_word(voters: Sequence[int], fast: Expression) -> bool:
         return False
 
 
-def _unit(assumptions: Assumptions) -> str:
-    return "mean reply delays" if assumptions.delays is None else "ms"
-
-
 def _failover(analysis: Analysis, unit: str) -> str:
     if isinf(analysis.failover_wait):
-        return "not every leader that is gone can be replaced before it is back"
-    return f"a new leader {analysis.failover_wait:.3g} {unit} after the silence that calls for it"
+        return "some leaders cannot be replaced while they are down"
+    return f"a new leader {analysis.failover_wait:.3g} {unit} after the election timeout"

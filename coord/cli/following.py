@@ -1,7 +1,7 @@
 """`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import attrs
@@ -9,8 +9,7 @@ import trio
 
 from coord.cli.backup_file import copy, described
 from coord.cli.console import shown_time, warn
-from coord.cli.servers import connected
-from coord.client import Client, ClientConfig
+from coord.client import Client
 from coord.client.administration import log_entries
 from coord.client.parallel import for_each
 from coord.storage.archive import ArchiveWriter, GapError, Stretch, stretches_in
@@ -20,10 +19,10 @@ from coord.storage.rehearsal import rehearsed_s
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
-"""The pause between polls. If the ensemble is lost, so are at most this long's writes."""
+"""The pause between polls. It bounds the writes that are lost with the ensemble."""
 LOG_BYTES_MAX: Final = 1 << 30
 """This much log forces another backup, which bounds disk use and the time of a restore."""
-GAPS_MELT_S: Final = 3600.0
+GAPS_MERGE_S: Final = 3600.0
 """If two gaps in the log are closer than this, the second backup replaces the first."""
 HOOK_EVERY_S: Final = 60.0
 SCRUB_PAUSE_S: Final = 2.0, 60.0
@@ -33,7 +32,7 @@ SCRUB_SHARE: Final = 0.02
 
 
 @attrs.frozen
-class Habits:
+class FollowOptions:
     """The options `--every`, `--keep` and `--hook`."""
 
     every_s: float
@@ -44,12 +43,12 @@ class Habits:
 class Following:
     """Keeps one followed backup up to date."""
 
-    def __init__(self, zk: Client, archive: ArchiveWriter, habits: Habits) -> None:
+    def __init__(self, zk: Client, archive: ArchiveWriter, options: FollowOptions) -> None:
         self._zk = zk
         self._archive = archive
-        self._habits = habits
+        self._options = options
         self._copying = trio.Lock()
-        self._is_elsewhere = False
+        self._has_hook_run = False
         """Whether the hook has run since the folder last changed."""
         self._bridge = 0, 0.0
         """The number and time of the last backup that bridged a gap; number 0 if none did."""
@@ -61,15 +60,15 @@ class Following:
 
     async def run(self) -> None:
         """Run until an error."""
-        tasks = [self._follow, self._keep_backups, self._scrub]
-        if self._habits.hook is not None:
-            tasks.append(self._run_hook)
+        tasks: list[Callable[[], Awaitable[None]]] = [self._follow, self._keep_backups, self._scrub]
+        if (hook := self._options.hook) is not None:
+            tasks.append(lambda: self._run_hook(hook))
         await for_each(lambda task: task(), tasks)
 
     async def _follow(self) -> None:
         archive = self._archive
         if archive.loss is not None:
-            warn(f"{archive.loss}. The ensemble is asked for what that has cost")
+            warn(f"{archive.loss}. Asking the ensemble for the lost entries")
         while True:
             if self._cut:
                 await self._fetch_again()
@@ -80,7 +79,7 @@ class Following:
                 await self._bridge_gap()
                 continue
             if reply.entries:
-                self._is_elsewhere = False
+                self._has_hook_run = False
             else:
                 await trio.sleep(POLL_S)
 
@@ -94,24 +93,24 @@ class Following:
             pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
             found = [each for each in found if not each.is_torn_end]
             if found or is_first:  # a lost log file without a receipt shows only in the entries
-                await self._mend(found)
+                await self._repair(found)
             is_first = False
             self._rehearsed_s = rehearsed_s(self._archive.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
 
-    async def _mend(self, found: list[Damage]) -> None:
+    async def _repair(self, found: list[Damage]) -> None:
         """Replace damaged backups, and note which entries to fetch again."""
         archive = self._archive
         for damage in found:
             warn(str(damage))
         newest = archive.newest.number if archive.newest else 0
-        spoiled = [
+        damaged = [
             each
             for each in found
             if each.is_of_backup and (each.path.exists() or each.number >= newest)
         ]
-        if spoiled:
-            await self._back_up(spoiled=spoiled)
+        if damaged:
+            await self._back_up(damaged=damaged)
         stretches = await trio.to_thread.run_sync(
             stretches_in, archive.folder, abandon_on_cancel=True
         )
@@ -122,7 +121,7 @@ class Following:
         archive, cut, self._cut = self._archive, self._cut, []
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
-            if (entries := await self._entries_behind(stretch)) is None:
+            if (entries := await self._entries_after(stretch)) is None:
                 warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
             elif entries:
                 warn(f"{said} is fetched again")
@@ -132,7 +131,7 @@ class Following:
         if archive.newest is not None and cut[-1].end.index >= archive.newest.position.index:
             await self._back_up()
 
-    async def _entries_behind(self, stretch: Stretch) -> Sequence[bytes] | None:
+    async def _entries_after(self, stretch: Stretch) -> Sequence[bytes] | None:
         """Return the first entries after a stretch, or None if the ensemble has trimmed them."""
         newest = self._archive.newest
         if newest is None or newest.summary.ensemble != stretch.since.summary.ensemble:
@@ -149,7 +148,7 @@ class Following:
         replaces the previous one. Otherwise they would soon push out all older backups.
         """
         (last, made_s), known = self._bridge, self._archive.newest
-        is_again = trio.current_time() - made_s < GAPS_MELT_S and self._archive.is_in_place()
+        is_again = trio.current_time() - made_s < GAPS_MERGE_S and self._archive.is_in_place()
         await self._back_up(instead_of=last if is_again else 0)
         self._archive.go_on_after_newest()
         if known is not None and self._archive.newest is not None:
@@ -161,7 +160,7 @@ class Following:
         Only the start uses the wall clock: clocks of two hosts differ and jump, and each needless
         backup pushes out the oldest one.
         """
-        newest, every_s = self._archive.newest, self._habits.every_s
+        newest, every_s = self._archive.newest, self._options.every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
         return every_s - min(max(0, age_s), every_s)
 
@@ -174,7 +173,7 @@ class Following:
             if trio.current_time() > self._due_s or archive.log_bytes > LOG_BYTES_MAX:
                 await self._back_up()
 
-    async def _back_up(self, instead_of: int = 0, spoiled: Sequence[Damage] = ()) -> None:
+    async def _back_up(self, instead_of: int = 0, damaged: Sequence[Damage] = ()) -> None:
         async with self._copying:
             before = self._archive.newest
             await self._zk.sync("/")  # so that the backup holds all entries fetched so far
@@ -183,29 +182,21 @@ class Following:
             # If the ensemble was replaced, keep the old one's last writes: they matter most.
             if instead_of and before and before.summary.ensemble == summary.ensemble:
                 self._archive.drop(instead_of)
-            for damage in spoiled:  # otherwise they would count towards --keep
+            for damage in damaged:  # otherwise they would count towards --keep
                 self._archive.set_aside(damage)
-            self._archive.keep(self._habits.keep)
-            self._due_s = trio.current_time() + self._habits.every_s
-            self._is_elsewhere = False
+            self._archive.keep(self._options.keep)
+            self._due_s = trio.current_time() + self._options.every_s
+            self._has_hook_run = False
         print(f"{self._archive.folder}: {described(summary)}", flush=True)
 
-    async def _run_hook(self) -> None:
-        hook = self._habits.hook
-        assert hook is not None, "there is one"
+    async def _run_hook(self, hook: str) -> None:
         while True:
             await trio.sleep(POLL_S)
-            if self._is_elsewhere or self._archive.newest is None:
+            if self._has_hook_run or self._archive.newest is None:
                 continue
-            self._is_elsewhere = True
+            self._has_hook_run = True
             done = await trio.run_process(hook, shell=True, check=False)
             if done.returncode:
                 warn(f"the hook ended with status {done.returncode}")
-                self._is_elsewhere = False
+                self._has_hook_run = False
             await trio.sleep(HOOK_EVERY_S)
-
-
-async def followed(config: ClientConfig, archive: ArchiveWriter, habits: Habits) -> None:
-    """Connect, and follow the ensemble until an error."""
-    async with connected(config) as zk:
-        await Following(zk, archive, habits).run()

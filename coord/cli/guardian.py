@@ -50,9 +50,9 @@ class Guardian:
         self._send = send
         self.group = 0
         self.deadline = float("inf")
-        self.has_asked = False
+        self.has_signalled = False
         """Whether SIGTERM was sent."""
-        self.was_told = False
+        self.was_requested = False
         """Whether the holder had sent `end` before that."""
         self.is_over = False
 
@@ -71,7 +71,7 @@ class Guardian:
                 self.read(line)
             if not piece and not self.is_over:
                 self.kill()
-        return 1 if self.has_asked and not self.was_told else 0
+        return 1 if self.has_signalled and not self.was_requested else 0
 
     def read(self, line: bytes) -> None:
         """Handle one line from the holder."""
@@ -81,9 +81,9 @@ class Guardian:
             self.group = int(line)
         else:
             word, _space, number = line.rpartition(b" ")
-            self.was_told |= word == b"end" and not self.has_asked
+            self.was_requested |= word == b"end" and not self.has_signalled
             deadline = float(number)
-            self.deadline = min(self.deadline, deadline) if self.has_asked else deadline
+            self.deadline = min(self.deadline, deadline) if self.has_signalled else deadline
 
     def act(self, now: float) -> float:
         """Send the signal that is due. Return the seconds until the next one."""
@@ -91,17 +91,17 @@ class Guardian:
         if now >= kill_at:
             self.kill()
         elif now >= self.deadline - self.grace_s:
-            self._ask()
-        return max(0.0, (kill_at if self.has_asked else self.deadline - self.grace_s) - now)
+            self._terminate()
+        return max(0.0, (kill_at if self.has_signalled else self.deadline - self.grace_s) - now)
 
     def kill(self) -> None:
         """Kill the group."""
-        self.has_asked = self.is_over = True
+        self.has_signalled = self.is_over = True
         self._signal(KILL)
 
-    def _ask(self) -> None:
-        if not self.has_asked:
-            self.has_asked = True
+    def _terminate(self) -> None:
+        if not self.has_signalled:
+            self.has_signalled = True
             self._signal(signal.SIGTERM)
             if hasattr(signal, "SIGCONT"):
                 self._signal(signal.SIGCONT)  # a stopped process cannot exit

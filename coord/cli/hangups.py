@@ -106,13 +106,13 @@ class Hangups:
         faults = {}
         for descriptor, name in self._logs.items():
             try:
-                _open_anew(descriptor, name)
+                _reopen(descriptor, name)
             except OSError as error:
                 faults[name] = error.strerror
         for name, why in faults.items():
-            LOG.warning("SIGHUP: cannot open %s anew: %s; lines go to the old file", name, why)
+            LOG.warning("SIGHUP: cannot reopen %s: %s; lines go to the old file", name, why)
         if not faults:
-            done = "the log is opened anew" if self._logs else "there is no log file to open anew"
+            done = "the log is reopened" if self._logs else "there is no log file to reopen"
             LOG.info("SIGHUP: %s", done)
 
 
@@ -145,7 +145,7 @@ def _file_name(descriptor: int) -> str:
     return ""
 
 
-def _open_anew(descriptor: int, name: str) -> None:
+def _reopen(descriptor: int, name: str) -> None:
     """Make a descriptor append to the named file. A new file gets the old file's mode."""
     old = os.fstat(descriptor)
     with suppress(FileNotFoundError):

@@ -2,7 +2,7 @@
 
 import json
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -10,18 +10,19 @@ from typing import Any, Final
 import attrs
 import click
 
-from coord.cli.console import (
-    REFUSED,
-    WRONG,
-    Ends,
-    explained,
-    give_up,
-    in_epoch_ms,
-    progress,
-    shown_time,
-    warn,
+from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
+from coord.cli.options import (
+    EXISTING_FILE,
+    EXISTING_FOLDER,
+    DefaultGroup,
+    combined,
+    epoch_ms,
+    flag,
+    json_option,
+    option,
+    parsed,
 )
-from coord.cli.reviewing import confirm, dry_run_option, in_session, show, yes_option
+from coord.cli.reviewing import confirm, file_error, in_session, review_options, show
 from coord.cli.servers import client_config, hosts_option
 from coord.cli.znode import data_record, for_terminal
 from coord.client import Client, NoNode, Znode
@@ -39,52 +40,39 @@ from coord.storage.replay import WantedState
 ENDS: Final[Ends] = {
     (NoSuchVersion, NewerReleaseError): (REFUSED, lambda error: visible(str(error))),
     (StorageError, ValueError): (WRONG, lambda error: visible(str(error))),
-    OSError: (WRONG, lambda e: visible(f"{e.filename}: {e.strerror}" if e.filename else str(e))),
+    OSError: (WRONG, file_error),
 }
 
 
-def _bound(context: click.Context, option: click.Parameter, text: str | None) -> WantedState:
-    """Parse a time or a zxid."""
+def _time_or_zxid(text: str) -> WantedState:
     try:
-        return WantedState(time_ms=in_epoch_ms(context, option, text))
-    except click.BadParameter:
+        return WantedState(time_ms=epoch_ms(text))
+    except ValueError:
         with suppress(ValueError):
-            return WantedState(zxid=int(text or "", 0))
+            return WantedState(zxid=int(text, 0))
         raise
 
 
-def _version(_context: click.Context, _option: click.Parameter, text: str | None) -> Any:
+def _version(text: str) -> dict[str, int]:
     """Return the arguments of `ZnodeHistory.version`."""
-    if text is None:
-        return None
     try:
         return {"zxid": int(text, 16)} if text.lower().startswith("0x") else {"number": int(text)}
     except ValueError:
-        raise click.BadParameter(f"{text} is no version: write 3, or a zxid as 0x1f") from None
+        raise ValueError(f"{text} is not a version: write 3, or a zxid such as 0x1f") from None
 
 
-def _source_options(command: Callable[..., None]) -> Callable[..., None]:
-    kind = click.Path(exists=True, file_okay=False, path_type=Path)
-    for add in (
-        click.option("--until", callback=_bound, help="The last time or zxid."),
-        click.option("--since", callback=_bound, help="2026-12-20T10:30 in UTC, or a zxid: 0x1f."),
-        click.option("--from", "folder", type=kind, required=True, help="A follower's folder."),
-        click.argument("path"),
-    ):
-        command = add(command)
-    return command
+_bound = parsed(_time_or_zxid, WantedState())
+_source_options = combined(
+    click.argument("path"),
+    option("--from", "folder", type=EXISTING_FOLDER, required=True, help="A followed backup."),
+    option(
+        "--since", callback=_bound, help="The first time (2026-12-20T10:30, UTC) or zxid (0x1f)."
+    ),
+    option("--until", callback=_bound, help="The last time or zxid."),
+)
 
 
-class _History(click.Group):
-    """`coord history PATH` is `coord history list PATH`."""
-
-    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
-        if args and args[0] not in {*self.commands, *context.help_option_names}:
-            args = ["list", *args]
-        return super().parse_args(context, args)
-
-
-@click.group(cls=_History)
+@click.group(cls=DefaultGroup)
 def history() -> None:
     """Show what a znode held before and who changed it, or revert to an earlier version.
 
@@ -95,15 +83,10 @@ def history() -> None:
 
 @history.command("list")
 @_source_options
-@click.option("--recursive", "-r", is_flag=True, help="Show the znodes below PATH, too.")
-@click.option("--version", callback=_version, help="Print the data of this version, or zxid, only.")
-@click.option(
-    "--audit",
-    multiple=True,
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="A replica's log with audit lines, for users and ports; may be repeated.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print a line of JSON for each change.")
+@flag("--recursive", "-r", help="Also show the znodes below PATH.")
+@option("--version", callback=parsed(_version), help="Print only the data of this version or zxid.")
+@option("--audit", multiple=True, type=EXISTING_FILE, help="Take users from this log; repeatable.")
+@json_option(help="Print one line of JSON per change.")
 def list_(
     version: Any, audit: Sequence[Path], *, recursive: bool, as_json: bool, **source: Any
 ) -> None:
@@ -126,7 +109,7 @@ def list_(
         if as_json:
             print(json.dumps(_record(event)))
         elif isinstance(event, Gap):
-            show(_told_gap(event))
+            show(_gap_text(event))
         else:
             show(_heading(event), _lines(event))
     if all(isinstance(event, Gap) for event in found.events):
@@ -138,11 +121,10 @@ def list_(
 
 @history.command()
 @_source_options
-@click.option("--to", required=True, callback=_version, help="The version, or its zxid: 0x1f.")
-@click.option("--if-version", type=int, help="Replace this version, though the folder lacks it.")
+@option("--to", required=True, callback=parsed(_version), help="The version, or its zxid: 0x1f.")
+@option("--if-version", type=int, help="Replace this version, even if the folder lacks it.")
 @hosts_option
-@dry_run_option
-@yes_option
+@review_options
 def revert(
     to: Any, if_version: int | None, hosts: str, *, dry_run: bool, yes: bool, **source: Any
 ) -> None:
@@ -220,11 +202,11 @@ def _heading(change: ZnodeChange) -> str:
     version = "" if change.after is None else f"version {change.after.version}  "
     return (
         f"{shown_time(change.time_ms)}  {change.path}  {version}{change.action}"
-        f"{_told_author(change.author)}  zxid 0x{change.zxid:x}"
+        f"{_author_text(change.author)}  zxid 0x{change.zxid:x}"
     )
 
 
-def _told_author(author: Author | None) -> str:
+def _author_text(author: Author | None) -> str:
     if author is None:
         return ""
     who = f" by {', '.join(author.users)}" if author.users else ""
@@ -232,7 +214,7 @@ def _told_author(author: Author | None) -> str:
     return f"{who}{where} (session 0x{author.session:x})"
 
 
-def _told_gap(gap: Gap) -> str:
+def _gap_text(gap: Gap) -> str:
     since, until = (each and shown_time(each) for each in (gap.since_ms, gap.until_ms))
     when = f"after {since}" if not until else f"before {until}"
     if since and until:

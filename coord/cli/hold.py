@@ -90,7 +90,9 @@ class GuardianProcess:
         status = self._process.wait()
         if status == 0:
             return None
-        return "no server proved in time that it is held" if status == 1 else "its guardian ended"
+        return (
+            "no server confirmed in time that it is held" if status == 1 else "its guardian ended"
+        )
 
 
 class Holding(Running):
@@ -121,7 +123,7 @@ class Holding(Running):
                 ) as held:
                     await self._run(held, guard, zk.session.timeout * TELL_SHARE)
         except trio.WouldBlock:
-            self._give_up(f"{wanted.path} is held by another", NOT_YET)
+            self._give_up(f"{wanted.path} is held by another client", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
         if self._ended is not None:
@@ -162,9 +164,8 @@ class Holding(Running):
         """Send each new deadline to the guardian. If the guardian dies, kill the command."""
         told = guard.tell(child.group)
         while told:
-            deadline = guardian.clock() + held.seconds_left()
-            self._deadline = deadline
-            told = guard.tell(deadline)
+            self._deadline = guardian.clock() + held.seconds_left()
+            told = guard.tell(self._deadline)
             await trio.sleep(interval_s)
         child.signal(guardian.KILL)
 

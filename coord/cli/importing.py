@@ -1,14 +1,13 @@
 """`coord import FOLDER FILE`: converts a ZooKeeper server's data into a backup."""
 
-import sys
 from pathlib import Path
 
 import click
 
-from coord.cli.algorithm import algorithm_option
-from coord.cli.backup_file import STANDARD, described, opened, write
+from coord.cli.backup_file import STANDARD, opened, report, write
 from coord.cli.console import REFUSED, WRONG, progress, warn
 from coord.cli.data_errors import data_errors
+from coord.cli.options import EXISTING_FOLDER, algorithm_option, option
 from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms, guessed, lockout
 from coord.state.permissions import hash_sizes
 from coord.zookeeper.backup import converted
@@ -21,14 +20,12 @@ from coord.zookeeper.folder import (
 )
 from coord.zookeeper.tree import ZnodeTree, scratch_tree
 
-_FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
-
 
 @click.command("import")
-@click.argument("folder", type=_FOLDER)
+@click.argument("folder", type=EXISTING_FOLDER)
 @click.argument("file")
-@click.option("--logs", type=_FOLDER, help="The dataLogDir, where the server has one.")
-@algorithm_option("The server's digestAlg, as SHA3-256; without it, the ACLs' hashes decide.")
+@option("--logs", type=EXISTING_FOLDER, help="The server's dataLogDir, if it has one.")
+@algorithm_option("The server's digestAlg, such as SHA3-256. By default it is guessed from ACLs.")
 def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algorithms) -> None:
     """Convert FOLDER, a ZooKeeper server's dataDir, into the backup FILE (- for standard output).
 
@@ -47,7 +44,7 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
             algorithms = _algorithms(znodes, digest_algorithm)
             with converted(znodes, scratch, algorithms) as pieces, progress("backup") as advance:
                 summary = write(target, pieces, advance)
-    print(f"{file}: {described(summary)}", file=sys.stderr if file == STANDARD else sys.stdout)
+    report(file, summary)
 
 
 def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
@@ -74,13 +71,13 @@ def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
         warn(sentence)
     if not has_logs(logs):
         warn(
-            f"{logs} holds no log: what was written after the snapshot is left out. Where"
+            f"{logs} holds no log: what was written after the snapshot is left out. If"
             " the server's zoo.cfg has a dataLogDir, name it with --logs"
         )
     with progress("logs") as advance:
         follow_logs(znodes, logs, advance)
     if znodes.newest_zxid > znodes.zxid:
         warn(
-            f"the snapshot has parts of what was written up to 0x{znodes.newest_zxid:x}, and"
-            f" the logs end at 0x{znodes.zxid:x}: bring them all, or some changes are half there"
+            f"the snapshot has some of the writes up to 0x{znodes.newest_zxid:x}, and"
+            f" the logs end at 0x{znodes.zxid:x}: supply all logs, or some changes are partial"
         )

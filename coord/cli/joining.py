@@ -34,7 +34,7 @@ async def joined(config: Config) -> Config:
         except (client.ZooKeeperError, trio.TooSlowError, OSError) as error:
             reason = str(error) or f"no answer within {PATIENCE_S:g} s"
             if reason != told:
-                text = "nobody says yet who belongs to the ensemble that this replica joins: %s: %s"
+                text = "no server of the ensemble to join has listed its members yet: %s: %s"
                 LOG.warning(text, shown(config.join), reason, extra={"replica": config.id})
                 told = reason
             await trio.sleep(ASK_AGAIN_S)
@@ -46,7 +46,7 @@ def _with(config: Config, members: tuple[MemberTold, ...]) -> Config:
     own = config.own
     if config.id not in {member.id for member in members}:
         LOG.warning(
-            "this replica is no member yet. Let it in: coord member add %d %s %s",
+            "this replica is not a member yet. Add it: coord member add %d %s %s",
             *(config.id, own.peer, own.client or "CLIENT_ADDRESS"),
             extra={"replica": config.id},
         )

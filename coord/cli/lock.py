@@ -2,12 +2,12 @@
 
 import os
 import socket
-from collections.abc import Callable
 from typing import Any, Final, Literal
 
 import click
 
-from coord.cli.console import NOT_YET, in_seconds
+from coord.cli.console import NOT_YET
+from coord.cli.options import combined, command_argument, duration_option, option
 from coord.cli.servers import hosts_option
 from coord.lazy import lasting_imports
 
@@ -15,49 +15,31 @@ LAYOUTS: Final = ("coord", "kazoo", "curator", "zk")
 """The values of `client.LayoutName`."""
 
 
-def default_data() -> str:
-    """Return what others see of the holder when it says nothing of itself."""
-    return f"{socket.gethostname()}:{os.getpid()}"
-
-
-_OPTIONS: Final = (
+_options = combined(
     hosts_option,
-    click.option(
-        "--wait/--no-wait",
-        default=True,
-        show_default=True,
-        help=f"Whether to wait while another holds it, or to end with status {NOT_YET}.",
+    option(
+        "--wait/--no-wait", default=True, help=f"If PATH is taken: wait, or exit with {NOT_YET}."
     ),
-    click.option(
+    duration_option(
         "--session-timeout",
         show_default="COORD_SESSION_TIMEOUT, else 10",
-        metavar="TIME",
-        callback=in_seconds("s"),
-        help="Time after which the servers give up a holder that is silent.",
+        help="The servers release PATH if they hear nothing from this process for this long.",
     ),
-    click.option(
+    option(
         "--data",
-        default=default_data,
+        default=lambda: f"{socket.gethostname()}:{os.getpid()}",
         show_default="HOST:PID",
-        help="What others see of the holder.",
+        help="The text by which other clients see who holds PATH.",
     ),
-    click.option(
+    option(
         "--layout",
         default="coord",
-        show_default=True,
         type=click.Choice(LAYOUTS),
-        help="Whose contenders to contend with: programs that use the same exclude each other.",
+        help="Name the znodes as this library does, to share PATH with programs that use it.",
     ),
     click.argument("path"),
-    click.argument("command", nargs=-1, type=click.UNPROCESSED, required=True),
+    command_argument(required=True),
 )
-
-
-def held_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a function the command line of what holds something."""
-    for option in reversed(_OPTIONS):
-        option(command)
-    return command
 
 
 def _hold(what: Literal["lock", "lead"], prefix: str, options: dict[str, Any]) -> None:
@@ -68,7 +50,7 @@ def _hold(what: Literal["lock", "lead"], prefix: str, options: dict[str, Any]) -
 
 
 @click.command()
-@held_options
+@_options
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
 
@@ -88,7 +70,7 @@ def lock(**options: Any) -> None:
 
 
 @click.command()
-@held_options
+@_options
 def elect(**options: Any) -> None:
     """Run COMMAND while being the leader of the election at PATH. Observers of PATH see --data.
 

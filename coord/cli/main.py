@@ -17,18 +17,18 @@ from coord.lazy import lasting_imports
 COMMANDS = {
     "backup": ("backup", "Take a backup, or check one."),
     "config": ("config", "Keep znodes as files in a folder: diff, apply, fetch."),
-    "dev": ("dev", "Run an ensemble on loopback."),
-    "elect": ("lock", "Run a command while leading."),
+    "dev": ("dev", "Run a local ensemble for development."),
+    "elect": ("lock", "Run a command while being the elected leader."),
     "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
     "history": ("history", "Show the past versions of a znode, or revert to one."),
     "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
-    "leader": ("ensemble", "Say who is to lead."),
+    "leader": ("ensemble", "Hand the leadership to another replica."),
     "lock": ("lock", "Run a command while holding a lock."),
-    "member": ("member", "Show or change who belongs to the ensemble."),
-    "migrate": ("migrate", "Move from a living ZooKeeper to an empty ensemble."),
-    "quorum": ("quorum", "Ask about quorum systems, or set another one."),
-    "rescue": ("rescue", "Found a new ensemble with one replica's data."),
-    "restore": ("restore", "Found a new ensemble with a backup."),
+    "member": ("member", "List or change the ensemble's members."),
+    "migrate": ("migrate", "Move from a running ZooKeeper to an empty ensemble."),
+    "quorum": ("quorum", "Check, compare and change quorum systems."),
+    "rescue": ("rescue", "Found a new ensemble from a surviving replica's data."),
+    "restore": ("restore", "Found a new ensemble from a backup."),
     "serve": ("serve", "Run one replica."),
     "settings": ("ensemble", "Show or change the settings that all replicas share."),
     "shell": ("shell.command", "Run commands on znodes, as zkCli.sh does."),
@@ -98,7 +98,7 @@ class Commands(click.Group):
         return super().invoke(context)
 
 
-def _print_version(context: click.Context, _option: click.Parameter, is_asked: bool) -> None:  # noqa: FBT001 - click's way
+def _print_version(context: click.Context, _option: click.Parameter, is_asked: object) -> None:
     if is_asked:
         from coord.cli.version import version
 
@@ -113,7 +113,7 @@ def _print_version(context: click.Context, _option: click.Parameter, is_asked: b
     is_eager=True,
     expose_value=False,
     callback=_print_version,
-    help="Show the version, the commit where it is known, and whether it is compiled.",
+    help="Show the version and the commit, and whether coord is compiled.",
 )
 def main() -> None:
     """A ZooKeeper-compatible coordination service with flexible quorums."""

@@ -9,9 +9,9 @@ from typing import Any, Final
 import attrs
 import click
 import trio
-from rich.table import Table
 
-from coord.cli.console import NOT_YET, progress, table_console
+from coord.cli.console import NOT_YET, compact_table, progress, table_console
+from coord.cli.options import REPLICA_ID, Decorator, combined, flag, json_option, option, parsed
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     OBSERVER,
@@ -19,12 +19,11 @@ from coord.cli.reconfiguration import (
     ReconfigClient,
     ReconfigError,
     abilities,
-    body_of,
-    change_options,
+    connecting,
+    dry_run_option,
+    print_phases,
     run_reconfig,
-    tell_phases,
-    with_member,
-    without,
+    voters_of,
 )
 from coord.cli.servers import hosts_option, said_by
 from coord.quorums import QuorumError
@@ -37,7 +36,6 @@ SILENCE_S: Final = 30.0
 STARTS_WITHIN_S: Final = 30.0
 UNFOUNDED: Final = "0" * 16
 """The ensemble number that a replica reports before it belongs to one."""
-ID: Final = click.IntRange(1, 255)
 
 
 @attrs.frozen
@@ -47,7 +45,7 @@ class NewMember:
     id: int
     peer: Address
     client: Address
-    is_unseen: bool = False
+    skips_check: bool = False
     """Whether to skip the check that it is running."""
 
     def line(self, role: str) -> str:
@@ -61,55 +59,32 @@ class NewMember:
         return MemberTold(self.id, role, str(self.peer), str(self.client), is_whole, is_level=True)
 
 
-class _Place(click.ParamType[Address]):
-    """An address, as an argument."""
-
-    name = "host:port"
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> Address:
-        try:
-            return value if isinstance(value, Address) else Address.parse(value)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-
-
-def new_member_arguments(name: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+def new_member_arguments(name: str) -> Decorator:
     """Add the arguments that make a `NewMember`. `name` is the argument for its id."""
 
-    def give(command: Callable[..., None]) -> Callable[..., None]:
+    def gather(command: Callable[..., None]) -> Callable[..., None]:
         @wraps(command)
-        def gathered(peer: Address, client: Address, no_check: bool, **others: Any) -> None:  # noqa: FBT001 - click's way
-            is_unseen = no_check or others["dry_run"]
-            new_member = NewMember(others.pop(name), peer, client, is_unseen=is_unseen)
-            command(new_member=new_member, **others)
+        def gathered(*, peer: Address, client: Address, no_check: bool, **others: Any) -> None:
+            skips_check = no_check or others["dry_run"]
+            command(new=NewMember(others.pop(name), peer, client, skips_check), **others)
 
-        for option in (
-            click.option(
-                "--no-check", is_flag=True, help="Do not look whether the replica runs there."
-            ),
-            click.argument("client", type=_Place()),
-            click.argument("peer", type=_Place()),
-            click.argument(name, type=ID),
-        ):
-            gathered = option(gathered)
         return gathered
 
-    return give
+    return combined(
+        click.argument(name, type=REPLICA_ID),
+        click.argument("peer", callback=parsed(Address.parse)),
+        click.argument("client", callback=parsed(Address.parse)),
+        flag("--no-check", help="Do not check that the replica runs at CLIENT."),
+        gather,
+    )
 
 
-_quorums = click.option(
-    "--quorums", default="", metavar="TEXT", help="Another quorum system, from this change on."
-)
-
-
-def _read_ids(
-    context: click.Context, parameter: click.Parameter, words: tuple[str, ...]
-) -> tuple[int, ...]:
+def _ids(words: tuple[str, ...]) -> tuple[int, ...]:
     """Parse `4 5` or `4,5`."""
-    ids = [ID(each, parameter, context) for word in words for each in word.split(",")]
-    return tuple(dict.fromkeys(ids))
+    return tuple(dict.fromkeys(REPLICA_ID(each) for word in words for each in word.split(",")))
+
+
+_quorums = option("--quorums", default="", metavar="TEXT", help="Also change the quorum system.")
 
 
 @click.group()
@@ -122,35 +97,27 @@ def member() -> None:
 
 
 @member.command(name="list")
-@hosts_option
-@click.option("--json", "as_json", is_flag=True, help="Print everything as JSON.")
-def list_members(hosts: str, as_json: bool) -> None:  # noqa: FBT001 - click's way
+@json_option()
+@connecting
+async def list_members(reconfig: ReconfigClient, *, as_json: bool) -> None:
     """List the members with their roles, and say how many more may fail."""
-
-    async def work(reconfig: ReconfigClient) -> None:
-        reply = await reconfig.look()
-        if as_json:
-            print(json.dumps({"leader": reply.leader, **attrs.asdict(reply.after)}, indent=2))
-        else:
-            _print_members(reply)
-            print(abilities(reply.after))
-
-    run_reconfig(hosts, work)
+    reply = await reconfig.look()
+    if as_json:
+        print(json.dumps({"leader": reply.leader, **attrs.asdict(reply.after)}, indent=2))
+    else:
+        _print_members(reply)
+        print(abilities(reply.after))
 
 
 @member.command()
 @new_member_arguments("replica")
-@click.option("--observer", is_flag=True, help="It is to follow and serve, and not to vote.")
+@flag("--observer", help="Add an observer, which serves clients but does not vote.")
 @_quorums
-@click.option("--no-wait", is_flag=True, help="Do not wait until it votes: it will by itself.")
-@change_options
+@flag("--no-wait", help="Do not wait until the replica has caught up.")
+@dry_run_option
+@hosts_option
 def add(
-    new_member: NewMember,
-    observer: bool,  # noqa: FBT001 - click passes options by name
-    quorums: str,
-    no_wait: bool,  # noqa: FBT001
-    dry_run: bool,  # noqa: FBT001
-    hosts: str,
+    *, new: NewMember, observer: bool, quorums: str, no_wait: bool, dry_run: bool, hosts: str
 ) -> None:
     """Add REPLICA. Other replicas reach it at PEER and clients at CLIENT, both host:port.
 
@@ -158,153 +125,131 @@ def add(
     when it has caught up.
     """
     if quorums and (observer or no_wait):
-        raise click.UsageError("--quorums goes neither with --observer nor with --no-wait")
+        raise click.UsageError("--quorums cannot be combined with --observer or --no-wait")
     role = OBSERVER if observer else VOTER
-    first = new_member.line(OBSERVER if quorums else role)
+    first = new.line(OBSERVER if quorums else role)
 
     async def work(reconfig: ReconfigClient) -> None:
-        _require_free((await reconfig.look()).before, new_member)
-        await require_running(reconfig, new_member)
+        _require_free((await reconfig.look()).before, new)
+        await require_running(reconfig, new)
         reply = await reconfig.preview(first)
-        tell_phases(reply.before, _foreseen(reply.after, new_member.told(role), quorums))
+        print_phases(reply.before, _foreseen(reply.after, new.told(role), quorums))
         if dry_run:
             return
         await reconfig.change(first)
         if quorums:
-            await _take_part(reconfig, new_member, VOTER, quorums)
+            await _promote(reconfig, new, VOTER, quorums)
         elif not observer and not no_wait:
-            await await_member(reconfig, new_member, lambda told: told.role == VOTER)
+            await await_member(reconfig, new, lambda told: told.role == VOTER)
         what = "is a member, and votes when it has caught up" if no_wait else _does(role)
-        print(f"replica {new_member.id} {what}")
+        print(f"replica {new.id} {what}")
 
     run_reconfig(hosts, work)
 
 
 @member.command()
-@click.argument("replicas", nargs=-1, required=True, callback=_read_ids)
+@click.argument("replicas", nargs=-1, required=True, callback=parsed(_ids))
 @_quorums
-@change_options
-def remove(replicas: tuple[int, ...], quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
+@dry_run_option
+@connecting
+async def remove(
+    reconfig: ReconfigClient, *, replicas: tuple[int, ...], quorums: str, dry_run: bool
+) -> None:
     """Remove REPLICAS, which then stop by themselves. Never reuse their ids."""
-    leaving, joining = ",".join(map(str, replicas)), _line_of(quorums)
-
-    async def work(reconfig: ReconfigClient) -> None:
-        reply = await reconfig.preview(joining, leaving)
-        tell_phases(reply.before, reply.after)
-        if not dry_run:
-            await reconfig.change(joining, leaving)
-            print(f"removed: {named(replicas)}")
-
-    run_reconfig(hosts, work)
+    await reconfig.show_and_change(_line_of(quorums), ",".join(map(str, replicas)), dry_run=dry_run)
+    if not dry_run:
+        print(f"removed: {named(replicas)}")
 
 
 @member.command()
-@click.argument("old", type=ID)
+@click.argument("old", type=REPLICA_ID)
 @new_member_arguments("new")
 @_quorums
-@change_options
-def replace(old: int, new_member: NewMember, quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
+@dry_run_option
+@connecting
+async def replace(
+    reconfig: ReconfigClient, *, old: int, new: NewMember, quorums: str, dry_run: bool
+) -> None:
     """Replace replica OLD, dead or alive, with replica NEW at PEER and CLIENT.
 
     Start NEW first, with an empty data folder. When it has caught up, it takes over OLD's vote in
     one step. If this command is interrupted, run it again to resume.
     """
-
-    async def work(reconfig: ReconfigClient) -> None:
-        before = (await reconfig.look()).before
-        role = OBSERVER if _member(before, old).role == OBSERVER else VOTER
-        _require_free(before, new_member)
-        await require_running(reconfig, new_member)
-        told = without((await reconfig.preview(new_member.line(OBSERVER))).after, old)
-        tell_phases(before, _foreseen(told, new_member.told(role), quorums))
-        if not dry_run:
-            await reconfig.change(new_member.line(OBSERVER))
-            await _take_part(reconfig, new_member, role, quorums, leaving=old)
-            print(f"replica {new_member.id} {_does(role)} instead of replica {old}")
-
-    run_reconfig(hosts, work)
+    before = (await reconfig.look()).before
+    role = OBSERVER if _member(before, old).role == OBSERVER else VOTER
+    _require_free(before, new)
+    await require_running(reconfig, new)
+    told = (await reconfig.preview(new.line(OBSERVER))).after
+    print_phases(before, _foreseen(told, new.told(role), quorums, leaving=old))
+    if not dry_run:
+        await reconfig.change(new.line(OBSERVER))
+        await _promote(reconfig, new, role, quorums, leaving=old)
+        print(f"replica {new.id} {_does(role)} instead of replica {old}")
 
 
 @member.command()
 @new_member_arguments("replica")
-@change_options
-def move(new_member: NewMember, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
+@dry_run_option
+@connecting
+async def move(reconfig: ReconfigClient, *, new: NewMember, dry_run: bool) -> None:
     """Change REPLICA's addresses to PEER (for replicas) and CLIENT (for clients).
 
     The replica keeps its data folder. If it finds the others by itself, you do not need this.
     """
-
-    async def work(reconfig: ReconfigClient) -> None:
-        line = new_member.line(_member((await reconfig.look()).before, new_member.id).role)
-        await require_running(reconfig, new_member)
-        await _change_at_once(reconfig, line, dry_run=dry_run)
-        if not dry_run:
-            print(f"replica {new_member.id} is known at {new_member.peer} and {new_member.client}")
-
-    run_reconfig(hosts, work)
+    line = new.line(_member((await reconfig.look()).before, new.id).role)
+    await require_running(reconfig, new)
+    await reconfig.show_and_change(line, dry_run=dry_run)
+    if not dry_run:
+        print(f"replica {new.id} is known at {new.peer} and {new.client}")
 
 
 @member.command()
-@click.argument("replica", type=ID)
+@click.argument("replica", type=REPLICA_ID)
 @click.argument("new_role", metavar="[voter|observer]", type=click.Choice([VOTER, OBSERVER]))
 @_quorums
-@change_options
-def role(replica: int, new_role: str, quorums: str, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
+@dry_run_option
+@connecting
+async def role(
+    reconfig: ReconfigClient, *, replica: int, new_role: str, quorums: str, dry_run: bool
+) -> None:
     """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
-
-    async def work(reconfig: ReconfigClient) -> None:
-        found = _member((await reconfig.look()).before, replica)
-        if not found.client_address:
-            raise ReconfigError(
-                f"nobody knows where clients reach replica {replica}: `member move`"
-            )
-        places = (Address.parse(found.peer_address), Address.parse(found.client_address))
-        changed = NewMember(replica, *places)
-        joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
-        reply = await reconfig.preview(joining)
-        tell_phases(reply.before, _foreseen(reply.after, changed.told(new_role), quorums))
-        if not dry_run:
-            await reconfig.change(joining)
-            await await_member(reconfig, changed, lambda told: told.role == new_role)
-            print(f"replica {replica} {_does(new_role)}")
-
-    run_reconfig(hosts, work)
+    found = _member((await reconfig.look()).before, replica)
+    if not found.client_address:
+        raise ReconfigError(f"replica {replica} has no client address: use `coord member move`")
+    places = (Address.parse(found.peer_address), Address.parse(found.client_address))
+    changed = NewMember(replica, *places)
+    joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
+    reply = await reconfig.preview(joining)
+    print_phases(reply.before, _foreseen(reply.after, changed.told(new_role), quorums))
+    if not dry_run:
+        await reconfig.change(joining)
+        await await_member(reconfig, changed, lambda told: told.role == new_role)
+        print(f"replica {replica} {_does(new_role)}")
 
 
 @member.command()
-@click.argument("replica", type=ID)
-@change_options
-def readmit(replica: int, dry_run: bool, hosts: str) -> None:  # noqa: FBT001
+@click.argument("replica", type=REPLICA_ID)
+@dry_run_option
+@connecting
+async def readmit(reconfig: ReconfigClient, *, replica: int, dry_run: bool) -> None:
     """Give REPLICA its vote back after it has lost its disk.
 
     The ensemble does this by itself, unless the leader has readmit = "manual".
     """
-
-    async def work(reconfig: ReconfigClient) -> None:
-        found = _member((await reconfig.look()).before, replica)
-        if found.is_whole:
-            raise ReconfigError(f"replica {replica} votes, and has the disk that it always had")
-        await _change_at_once(reconfig, f"server.{replica}.disk=new", dry_run=dry_run)
-        if not dry_run:
-            print(f"replica {replica} votes again")
-
-    run_reconfig(hosts, work)
-
-
-async def _change_at_once(reconfig: ReconfigClient, joining: str, *, dry_run: bool) -> None:
-    """Say what a change means, and have it made."""
-    reply = await reconfig.preview(joining)
-    tell_phases(reply.before, reply.after)
+    found = _member((await reconfig.look()).before, replica)
+    if found.is_whole:
+        raise ReconfigError(f"replica {replica} votes, and has its original disk")
+    await reconfig.show_and_change(f"server.{replica}.disk=new", dry_run=dry_run)
     if not dry_run:
-        await reconfig.change(joining)
+        print(f"replica {replica} votes again")
 
 
-async def _take_part(
-    reconfig: ReconfigClient, new_member: NewMember, role: str, quorums: str, leaving: int = 0
+async def _promote(
+    reconfig: ReconfigClient, new: NewMember, role: str, quorums: str, leaving: int = 0
 ) -> None:
     """Wait until an observer has caught up. Then change role, quorums and members in one step."""
-    await await_member(reconfig, new_member, lambda told: told.is_level)
-    joining = f"{new_member.line(role)}\n{_line_of(quorums)}"
+    await await_member(reconfig, new, lambda told: told.is_level)
+    joining = f"{new.line(role)}\n{_line_of(quorums)}"
     await reconfig.change(joining, str(leaving) if leaving else "")
 
 
@@ -320,25 +265,27 @@ def _member(told: EnsembleTold, replica: int) -> MemberTold:
     for found in told.members:
         if found.id == replica:
             return found
-    raise ReconfigError(f"replica {replica} is no member")
+    raise ReconfigError(f"replica {replica} is not a member")
 
 
-def _require_free(told: EnsembleTold, new_member: NewMember) -> None:
+def _require_free(told: EnsembleTold, new: NewMember) -> None:
     """Refuse an id that is taken, unless an interrupted run of this command took it."""
     for found in told.members:
-        is_begun = found.role != VOTER and found.peer_address == str(new_member.peer)
-        if found.id == new_member.id and not is_begun:
+        is_begun = found.role != VOTER and found.peer_address == str(new.peer)
+        if found.id == new.id and not is_begun:
             raise ReconfigError(
                 f"replica {found.id} is a {found.role} already, at {found.peer_address}: no id is"
                 " used twice"
             )
 
 
-def _foreseen(told: EnsembleTold, new_member: MemberTold, quorums: str) -> EnsembleTold:
+def _foreseen(told: EnsembleTold, new: MemberTold, quorums: str, leaving: int = 0) -> EnsembleTold:
     """Return the ensemble with the new member. Refuse if the quorum system does not fit it."""
-    after = with_member(told, new_member, quorums)
+    others = [other for other in told.members if other.id not in (new.id, leaving)]
+    members = tuple(sorted([*others, new], key=lambda each: each.id))
+    after = attrs.evolve(told, members=members, quorums=quorums or told.quorums)
     try:
-        body_of(after)
+        voters_of(after)
     except QuorumError as error:
         hint = "" if quorums else "; give others with --quorums"
         raise ReconfigError(f"refused: {after.quorums}: {error}{hint}") from None
@@ -346,9 +293,7 @@ def _foreseen(told: EnsembleTold, new_member: MemberTold, quorums: str) -> Ensem
 
 
 def _print_members(reply: AlterReply) -> None:
-    table = Table(box=None, pad_edge=False, collapse_padding=True)
-    for heading in ("replica", "role", "peer", "client", ""):
-        table.add_column(heading, overflow="fold")
+    table = compact_table(("replica", "role", "peer", "client", ""))
     for each in reply.after.members:
         is_leader = each.id == reply.leader
         shown = (each.id, "leader" if is_leader else each.role, each.peer_address)
@@ -364,11 +309,11 @@ def _state(each: MemberTold) -> str:
     return "behind" if each.is_whole else "away, or behind"
 
 
-async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> None:
+async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
     """Refuse unless the replica runs at its address, without another ensemble's data."""
-    if new_member.is_unseen:
+    if new.skips_check:
         return
-    replica, place = new_member.id, new_member.client
+    replica, place = new.id, new.client
     said = await _asked(place, reconfig.tls)
     if not said:  # a proxy, such as Docker's, accepts connections before the replica does
         print(f"waiting for replica {replica} to answer at {place}", flush=True)
@@ -379,7 +324,7 @@ async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> No
     if said is None:
         raise ReconfigError(
             f"nobody answers at {place} within {STARTS_WITHIN_S:g} s: start replica {replica} there"
-            " first, or say --no-check"
+            " first, or use --no-check"
         )
     if said.get("coord_replica") != str(replica):
         who = f"replica {said['coord_replica']}" if "coord_replica" in said else "no replica"
@@ -393,23 +338,23 @@ async def require_running(reconfig: ReconfigClient, new_member: NewMember) -> No
 
 
 async def await_member(
-    reconfig: ReconfigClient, new_member: NewMember, until: Callable[[MemberTold], bool]
+    reconfig: ReconfigClient, new: NewMember, until: Callable[[MemberTold], bool]
 ) -> None:
     """Wait until the member satisfies `until`. Give up if it has no leader for SILENCE_S."""
     heard_s = trio.current_time()
-    with progress(f"replica {new_member.id} catches up") as advance:
+    with progress(f"replica {new.id} catches up") as advance:
         while True:
             now = (await reconfig.look()).before
-            if any(member.id == new_member.id and until(member) for member in now.members):
+            if any(member.id == new.id and until(member) for member in now.members):
                 return
-            if said := await _asked(new_member.client, reconfig.tls):
+            if said := await _asked(new.client, reconfig.tls):
                 if said.get("coord_leader", "0") != "0":
                     heard_s = trio.current_time()
                 applied, known = (int(said.get(f"coord_{w}_index", 0)) for w in ("applied", "last"))
                 advance(applied, max(applied, known))
             if trio.current_time() - heard_s > SILENCE_S:
                 raise ReconfigError(
-                    f"replica {new_member.id} is a member, but has followed no leader for"
+                    f"replica {new.id} is a member, but has followed no leader for"
                     f" {SILENCE_S:g} s: start it, or look at its log",
                     NOT_YET,
                 )

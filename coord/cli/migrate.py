@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -11,26 +10,17 @@ import click
 import trio
 
 from coord import unix
-from coord.cli.console import (
-    INTERRUPTED,
-    REFUSED,
-    UNAVAILABLE,
-    WRONG,
-    Advance,
-    Ends,
-    progress,
-)
+from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, Advance, Ends, progress
 from coord.cli.data_errors import data_errors
-from coord.cli.servers import CONNECTED_WITHIN_S, client_config, hosts_option, shown
-from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError, connect
+from coord.cli.options import option
+from coord.cli.servers import client_config, connected, hosts_option, shown
+from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError
 from coord.client.config import is_service
-from coord.client.parallel import for_each
-from coord.client.servers import await_names
 from coord.migration.bypass import Bypassers
 from coord.migration.copy import Copy
 from coord.migration.hashing import hash_alike, probed_algorithms
-from coord.migration.relay import ClientRelay, RemoteRelay
-from coord.migration.switch import Bypassed, NotYet, Switch
+from coord.migration.relay import ClientRelay
+from coord.migration.switch import Bypassed, NotYet, Switch, race
 from coord.state.passwords import Algorithms
 from coord.tasks import sockets
 from coord.tasks.resources import take_descriptors
@@ -43,20 +33,15 @@ PORT: Final = 2181
 FROM_AUTH: Final = "COORD_FROM_AUTH"
 """A variable, because every user of a host can see a command's options."""
 IN_CLEAR: Final = (
-    "programs are passed on without TLS: name addresses at which both ensembles take clients in"
-    " clear, and set no COORD_TLS_CA or other variable of TLS"
+    "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
+    " and unset COORD_TLS_CA and the other TLS variables"
 )
-WHOLE: Final = "name hosts and ports alone: programs are passed on to them, with their own chroots"
+NO_CHROOT: Final = "name hosts and ports alone: programs keep their own chroots"
 
 
 @click.command()
-@click.option("--from", "source", required=True, help="The servers of ZooKeeper, or a URL.")
-@click.option(
-    "--listen",
-    default=f"0.0.0.0:{PORT}",
-    show_default=True,
-    help="Where clients are taken from now on.",
-)
+@option("--from", "source", required=True, help="ZooKeeper's servers (host:port,...), or a URL.")
+@option("--listen", default=f"0.0.0.0:{PORT}", help="The relay's address for your programs.")
 @hosts_option
 def migrate(source: str, listen: str, hosts: str) -> None:
     """Move from a running ZooKeeper to the empty ensemble at --hosts, without downtime.
@@ -78,10 +63,13 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     no_answer = f"no server of {shown(source)}, or of {shown(hosts)}, answers"
     no_super = "be the super user of both ensembles"
     own: Ends = {
-        trio.TooSlowError: (UNAVAILABLE, lambda _: no_answer),
+        trio.TooSlowError: (UNAVAILABLE, no_answer),
         NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
-        Unimplemented: (REFUSED, lambda _: f"{shown(hosts)} is another server, or an older coord"),
-        ZooKeeperError: (REFUSED, lambda error: f"given up: {type(error).__name__} {error}"),
+        Unimplemented: (REFUSED, f"{shown(hosts)} is not coord, or an older release"),
+        ZooKeeperError: (
+            REFUSED,
+            lambda error: f"the migration failed: {type(error).__name__} {error}",
+        ),
         sockets.ListenError: (WRONG, str),
     }
     with data_errors(listen, unusable=WRONG, own=own), progress("znodes") as advance:
@@ -92,14 +80,10 @@ def migrate(source: str, listen: str, hosts: str) -> None:
             raise ValueError(IN_CLEAR)
         for each in (theirs.hosts, ours.hosts):
             if each.chroot or is_service(each.addresses[0][0]):
-                raise ValueError(f"{each}: {WHOLE}")
+                raise ValueError(f"{each}: {NO_CHROOT}")
         if set(theirs.hosts.addresses) & set(ours.hosts.addresses):
             raise ValueError(f"--from and --hosts are one ensemble: {shown(hosts)}")
-        migration = Migration(theirs, ours, address, advance)
-        try:
-            trio.run(migration.run)
-        except EndAsked:
-            sys.exit(0 if migration.is_over else INTERRUPTED)
+        sys.exit(trio.run(lambda: Migration(theirs, ours, address, advance).run()))
 
 
 def _environment_for(source: str) -> dict[str, str]:
@@ -124,39 +108,33 @@ class Migration:
         """The token of the copy's loop, once the first copy is complete."""
         self._asked = trio.Event()
         """Set when the user asks for the switch. Belongs to the copy's loop."""
-        self.is_over = False
-        """Whether clients work with coord."""
+        self._has_switched = False
 
-    async def run(self) -> None:
-        """Run until a signal raises EndAsked."""
-        door = RemoteRelay(self._relay, trio.lowlevel.current_trio_token())
+    async def run(self) -> int:
+        """Run until SIGINT or SIGTERM. Return the exit status."""
         listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(each))
             for each in sockets.listen("--listen", self._listen)
         ]
-        tasks = (
-            partial(trio.serve_listeners, self._relay.serve, listeners),
-            self._tell,
-            self._hear,
-            partial(self._move_apart, door),
-        )
         sys.setswitchinterval(SWITCH_S)
         take_descriptors()  # two for each client
-        await for_each(lambda task: task(), tasks)
+        serve = partial(trio.serve_listeners, self._relay.serve, listeners)
+        await race(serve, self._report, self._handle_signals, self._move_apart)
+        return 0 if self._has_switched else INTERRUPTED
 
-    async def _hear(self) -> None:
+    async def _handle_signals(self) -> None:
         with trio.open_signal_receiver(unix.SIGUSR1, signal.SIGINT, signal.SIGTERM) as signals:
             async for number in signals:
                 if number != unix.SIGUSR1:
-                    raise EndAsked
-                if self.is_over:
+                    return
+                if self._has_switched:
                     _say("switched already")
                 elif self._mover is None:
-                    _say("not switched: not all znodes are there")
+                    _say("not switched: the first copy is not complete")
                 else:
                     self._mover.run_sync_soon(lambda: self._asked.set())
 
-    async def _tell(self) -> None:
+    async def _report(self) -> None:
         """Print the progress whenever it has changed."""
         told = ""
         while True:
@@ -164,76 +142,64 @@ class Migration:
             if self._copy is None:
                 continue
             here = self._relay.connections
-            if self.is_over:
-                now = f"{here} clients are still connected here"
+            if self._has_switched:
+                now = f"{here} clients still use the relay"
             else:
-                now = f"{self._copy.behind} operations behind; {here} clients have come"
+                now = f"{self._copy.behind} operations behind; {here} clients use the relay"
                 if self._copy.fault:
                     now += f"; {self._copy.fault}"
             if self._relay.take_found_nobody():
-                now += "; others were closed, for no server takes them"
+                now += "; others were dropped because no server accepts them"
             if now != told:
                 _say(now)
             told = now
 
-    async def _move_apart(self, door: RemoteRelay) -> None:
+    async def _move_apart(self) -> None:
         """Run the copy in its own thread.
 
         If the copy fails after clients may have connected, keep relaying them to the old ensemble:
         most of them know only the relay's address.
         """
         try:
-            await trio.to_thread.run_sync(trio.run, self._move, door, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(trio.run, self._move, abandon_on_cancel=True)
         except Exception as error:
-            if self._copy is None or self.is_over:
+            if self._copy is None or self._has_switched:
                 raise
             self._copy = self._mover = None
             reason = f"{type(error).__name__} {error}".strip()
             _say(
-                f"the copy is given up: {reason}. All go on with the old ensemble as long as this"
-                " runs. Give your programs its addresses, end this, and begin anew with an empty"
-                " new ensemble"
+                f"the copy has failed: {reason}. The relay keeps leading to the old ensemble. Point"
+                " your programs back at it, stop this command, and retry with an empty new ensemble"
             )
+        await trio.sleep_forever()
 
-    async def _move(self, door: RemoteRelay) -> None:
+    async def _move(self) -> None:
         """Copy the tree, follow its changes, and switch on request."""
-        await await_names(self._source.hosts.addresses)
-        await await_names(self._target.hosts.addresses)
-        with trio.fail_after(CONNECTED_WITHIN_S) as scope:
-            async with connect(self._source) as source, connect(self._target) as target:
-                scope.deadline = float("inf")
-                copy = Copy(source, target, self._advance)
-                await copy.check_target()
-                if others := set(await target.get_children("/")) - {"zookeeper"}:
-                    found = f"/{min(others)}"
-                    raise ValueError(
-                        f"the new ensemble is not empty: it has {found}. If a run that never"
-                        f" switched has left it, delete it: coord shell -- deleteall {found}"
-                    )
-                probed = await probed_algorithms(self._source)
-                await copy.look()
-                if hidden := copy.hidden():
-                    raise NoAuth(f"{hidden[0]} is not shown in full at the old one")
-                await _hash_alike(target, probed, copy)
-                self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
-                _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
-                switch = Switch(source, target, copy, door, _say)
-                bypassers = Bypassers(self._source.hosts.addresses, source, door, _say)
-                while not self.is_over:
-                    await self._follow_until_asked(copy, bypassers)
-                    if probed is None:  # new ACLs may have appeared
-                        await _hash_alike(target, probed, copy)
-                    await self._switch(switch, bypassers)
-                await switch.watch_late_writes(bypassers.tell)
-
-    async def _follow_until_asked(self, copy: Copy, bypassers: Bypassers) -> None:
-        async def wait() -> None:
-            await self._asked.wait()
-            self._asked = trio.Event()
-            raise SwitchAsked
-
-        with suppress(SwitchAsked):
-            await for_each(lambda task: task(), (copy.follow, wait, bypassers.keep_telling))
+        async with connected(self._source) as source, connected(self._target) as target:
+            copy = Copy(source, target, self._advance)
+            await copy.check_target()
+            if others := set(await target.get_children("/")) - {"zookeeper"}:
+                found = f"/{min(others)}"
+                raise ValueError(
+                    f"the new ensemble is not empty: it has {found}. If a run that never"
+                    f" switched has left it, delete it: coord shell -- deleteall {found}"
+                )
+            probed = await probed_algorithms(self._source)
+            await copy.look()
+            if hidden := copy.hidden():
+                raise NoAuth(f"{hidden[0]} cannot be read in full in the old ensemble")
+            await _hash_alike(target, probed, copy)
+            self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
+            _say(f"{len(copy.znodes)} znodes are copied. To switch: kill -USR1 {os.getpid()}")
+            switch = Switch(source, target, copy, self._relay, _say)
+            bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)
+            while not self._has_switched:
+                await race(self._asked.wait, copy.follow, bypassers.keep_telling)
+                self._asked = trio.Event()
+                if probed is None:  # new ACLs may have appeared
+                    await _hash_alike(target, probed, copy)
+                await self._switch(switch, bypassers)
+            await switch.watch_late_writes(bypassers.tell)
 
     async def _switch(self, switch: Switch, bypassers: Bypassers) -> None:
         try:
@@ -244,7 +210,7 @@ class Migration:
         except NotYet as reason:
             _say(f"not switched: {reason}")
             return
-        self.is_over = True
+        self._has_switched = True
         moved = len(self._relay.moved)
         _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
@@ -255,14 +221,6 @@ class Migration:
 async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> None:
     if change := await hash_alike(target, probed, copy.hash_sizes()):
         _say(change)
-
-
-class EndAsked(Exception):  # noqa: N818 - says what happened
-    """SIGINT or SIGTERM has arrived."""
-
-
-class SwitchAsked(Exception):  # noqa: N818 - says what happened
-    """SIGUSR1 has arrived."""
 
 
 def _say(sentence: str) -> None:

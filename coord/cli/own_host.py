@@ -12,8 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import attrs
-
+from coord.cli.console import warn
 from coord.cli.servers import DEFAULT_HOSTS, NOT_SET, said_by, tls_of_file
 from coord.config import Config, ConfigError, load
 from coord.status.diagnosis import members_of
@@ -23,42 +22,31 @@ USUAL_FILE: Final = Path("/etc/coord.toml")
 """The manual's place for a replica's configuration. It finds a replica that is stopped."""
 
 
-@attrs.frozen
-class FoundHosts:
-    """The replicas to ask."""
-
-    hosts: str
-    tls: ssl.SSLContext | None
-    note: str
-    """Explains the choice to the user; empty for `coord dev`, which is the default."""
-
-
-def hosts_here(tls: ssl.SSLContext | None) -> FoundHosts:
-    """Return the replicas of `coord dev`, else the members of the one ensemble that runs here."""
+def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
+    """Return the hosts of `coord dev`, else of this host's only ensemble, and their TLS context."""
     running = _answering([Address.parse(each) for each in DEFAULT_HOSTS.split(",")], tls)
     if len(running) > 1:
-        return FoundHosts(DEFAULT_HOSTS, tls, "")
+        return DEFAULT_HOSTS, tls
     configs, faults = _configurations()
     for config in configs:
         if config.listen is None and tls is None and (files := tls_of_file(config)):
             with suppress(ValueError):
                 tls = files.context()
-        running |= _answering([_entrance(config)], tls)
+        running |= _answering([_local_address(config)], tls)
     if len({row.get("coord_ensemble") for row in running.values()}) > 1:
-        places = ", ".join(running)
-        return FoundHosts(
-            DEFAULT_HOSTS, tls, f"{NOT_SET}, and several ensembles run here: {places}"
-        )
+        warn(f"{NOT_SET}, and several ensembles run here: {', '.join(running)}")
+        return DEFAULT_HOSTS, tls
     members = members_of(list(running.values()))
     if not members and configs:  # the replica is stopped, or its ensemble is not founded
         members = {each.id: each.client_address for each in configs[0].members}
-        members[configs[0].id] = str(_entrance(configs[0]))
+        members[configs[0].id] = str(_local_address(configs[0]))
     members |= {int(row["coord_replica"]): place for place, row in running.items()}
     if hosts := ",".join(place for _member, place in sorted(members.items()) if place):
-        note = f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}"
-        return FoundHosts(hosts, tls, note)
+        warn(f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}")
+        return hosts, tls
     note = f"{NOT_SET}, and no replica is found on this host: asking those of `coord dev`"
-    return FoundHosts(DEFAULT_HOSTS, tls, ". ".join([note, *faults[:1]]))
+    warn(". ".join([note, *faults[:1]]))
+    return DEFAULT_HOSTS, tls
 
 
 def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, dict[str, str]]:
@@ -67,7 +55,7 @@ def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, d
     return {place: row for place, row in said.items() if "coord_replica" in row}
 
 
-def _entrance(config: Config) -> Address:
+def _local_address(config: Config) -> Address:
     """Return where a client on the same host reaches a replica."""
     place = config.listen or config.tls_client_address
     assert place is not None, "a replica listens for clients"

@@ -4,6 +4,7 @@ import json
 import re
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,8 +12,16 @@ import attrs
 import click
 
 from coord.cli import figures, registers
-from coord.cli.console import in_seconds
 from coord.cli.figures import examples
+from coord.cli.options import (
+    EXISTING_FILE,
+    REPLICA_ID,
+    combined,
+    duration_option,
+    flag,
+    json_option,
+    option,
+)
 from coord.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
 from coord.quorums.decisions import decided
 from coord.quorums.planning import (
@@ -31,7 +40,6 @@ from coord.textfile import read_text
 
 ROWS = 12
 """The rows that `plan` prints without --all."""
-_seconds = in_seconds("h")
 
 
 class _Commands(click.Group):
@@ -53,51 +61,31 @@ def quorum() -> None:
     """Check, compare and change quorum systems."""
 
 
-_replicas = click.option(
+_replicas = option(
     "--replicas",
-    type=click.IntRange(1, 255),
-    help="Number of voters; by default the greatest id in TEXT, 3 if it names none.",
+    type=REPLICA_ID,
+    help="The number of voters. Default: the greatest id in TEXT, or 3.",
 )
-_json = click.option("--json", "as_json", is_flag=True, help="Print everything as JSON.")
-_p = click.option(
-    "--p",
-    default=0.01,
-    show_default=True,
-    type=click.FloatRange(0, 1, min_open=True, max_open=True),
-    help="Probability that a replica is down.",
-)
-_mttf = click.option(
-    "--mttf",
-    default="30d",
-    show_default=True,
-    metavar="TIME",
-    callback=_seconds,
-    help="Mean time to failure: 30d, 12h.",
-)
-_mttr = click.option(
-    "--mttr",
-    default="1h",
-    show_default=True,
-    metavar="TIME",
-    callback=_seconds,
-    help="Mean time to repair.",
-)
-_delays = click.option(
-    "--delays",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="File with a matrix of one-way delays in ms; a replica's disk on the diagonal.",
+_down = partial(option, "--down", metavar="IDS", help="The replicas that are down: 2,5.")
+_PROBABILITY = click.FloatRange(0, 1, min_open=True, max_open=True)
+_assumption_options = combined(
+    option("--p", default=0.01, type=_PROBABILITY, help="The probability that a replica is down."),
+    duration_option("--mttf", unit="h", default="30d", help="Mean time to failure: 30d, 12h."),
+    duration_option("--mttr", unit="h", default="1h", help="Mean time to repair."),
+    option(
+        "--delays",
+        type=EXISTING_FILE,
+        help="A matrix of one-way delays in ms, with each replica's disk on the diagonal.",
+    ),
 )
 
 
 @quorum.command()
 @click.argument("text")
 @_replicas
-@_p
-@_mttf
-@_mttr
-@_delays
-@_json
-def check(text: str, replicas: int | None, as_json: bool, **given: Any) -> None:  # noqa: FBT001
+@_assumption_options
+@json_option()
+def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> None:
     """Check that TEXT is a safe quorum system, and show its fault tolerance, load and latency.
 
     Exit status 1: TEXT is refused.
@@ -105,11 +93,8 @@ def check(text: str, replicas: int | None, as_json: bool, **given: Any) -> None:
     try:
         system = _system(text, replicas)
     except QuorumError as error:
-        print(
-            json.dumps({"accepted": False, "reason": str(error)})
-            if as_json
-            else f"refused: {error}"
-        )
+        refusal = {"accepted": False, "reason": str(error)}
+        print(json.dumps(refusal) if as_json else f"refused: {error}")
         sys.exit(1)
     assumptions = _assumptions(**given)
     try:
@@ -127,26 +112,20 @@ def check(text: str, replicas: int | None, as_json: bool, **given: Any) -> None:
 
 
 @quorum.command(name="plan")
-@click.option("--replicas", required=True, type=click.IntRange(1, VOTERS_MAX))
-@_delays
-@_p
-@_mttf
-@_mttr
-@click.option(
+@option(
+    "--replicas", required=True, type=click.IntRange(1, VOTERS_MAX), help="The number of voters."
+)
+@_assumption_options
+@option(
     "--objective",
     default="availability",
-    show_default=True,
     type=click.Choice([objective.value for objective in Objective]),
     help="What the table is sorted by.",
 )
-@click.option("--all", "show_all", is_flag=True, help=f"Show more than {ROWS} lines.")
-@_json
+@flag("--all", "show_all", help=f"Show more than {ROWS} rows.")
+@json_option()
 def plan_command(
-    replicas: int,
-    objective: str,
-    show_all: bool,  # noqa: FBT001 - click passes options by name
-    as_json: bool,  # noqa: FBT001
-    **given: Any,
+    *, replicas: int, objective: str, show_all: bool, as_json: bool, **given: Any
 ) -> None:
     """Compare quorum systems for --replicas voters. Omits those that another beats in every way."""
     assumptions = _assumptions(**given)
@@ -163,15 +142,15 @@ def plan_command(
 
 @quorum.command()
 @click.argument("text")
-@click.option("--down", required=True, help="Ids of replicas that are down: 2,5.")
+@_down(required=True)
 @_replicas
-@_json
-def whatif(text: str, down: str, replicas: int | None, as_json: bool) -> None:  # noqa: FBT001
+@json_option()
+def whatif(text: str, down: str, replicas: int | None, *, as_json: bool) -> None:
     """Show what the quorum system TEXT can do with some replicas down, and what could fail next.
 
     Exit status 1: nothing can be committed.
     """
-    gone = read_ids(down)
+    gone = _read_ids(down)
     try:
         outlook = look_ahead(_system(text, replicas), gone)
     except ValueError as error:
@@ -213,32 +192,27 @@ def _delays_of(line: str, number: int) -> tuple[float, ...]:
         try:
             found.append(float(cell))
         except ValueError:
-            raise ValueError(f"line {number}: {excerpt(cell)} is no number of ms") from None
+            raise ValueError(f"line {number}: {excerpt(cell)} is not a number of ms") from None
     return tuple(found)
 
 
 @quorum.command()
 @click.argument("old")
 @click.argument("new")
-@click.option(
+@option(
     "--replicas",
-    type=click.IntRange(1, 255),
-    help="Number of voters; by default the greatest id in OLD, else in NEW, else 3.",
+    type=REPLICA_ID,
+    help="The number of voters now. Default: the greatest id in OLD, or in NEW, or 3.",
 )
-@click.option(
+@option(
     "--new-replicas",
-    type=click.IntRange(1, 255),
-    help="Number of voters at the end; by default the greatest id in NEW, else as before.",
+    type=REPLICA_ID,
+    help="The number of voters at the end. Default: the greatest id in NEW, or as now.",
 )
-@click.option("--down", default="", help="Ids of replicas that are down: 2,5.")
-@click.option("--json", "as_json", is_flag=True, help="Print everything as JSON.")
+@_down(default="")
+@json_option()
 def migrate(
-    old: str,
-    new: str,
-    replicas: int | None,
-    new_replicas: int | None,
-    down: str,
-    as_json: bool,  # noqa: FBT001 - click passes options by name
+    old: str, new: str, replicas: int | None, new_replicas: int | None, down: str, *, as_json: bool
 ) -> None:
     """List the commands that take an ensemble from the quorum system OLD to NEW.
 
@@ -247,7 +221,7 @@ def migrate(
     Exit status: 0 every step is possible; 1 replicas that are down block a step; 2 OLD or NEW is
     not a quorum system.
     """
-    gone = read_ids(down)
+    gone = _read_ids(down)
     count = replicas or greatest_id(old) or greatest_id(new) or 3
     try:
         first = parse(old, range(1, count + 1))
@@ -263,7 +237,7 @@ def migrate(
     sys.exit(1 if any(step.obstacle for step in steps) else 0)
 
 
-def read_ids(down: str) -> frozenset[int]:
+def _read_ids(down: str) -> frozenset[int]:
     if not re.fullmatch(r"\s*|\d{1,3}(\s*,\s*\d{1,3})*", down):
         raise click.UsageError(f"--down {excerpt(down)}: write ids with commas between: 2,5")
     return frozenset(map(int, re.findall(r"\d+", down)))
@@ -302,9 +276,9 @@ def _record(step: Step) -> dict[str, object]:
 
 
 @quorum.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
-@_json
-def explain(file: Path, as_json: bool) -> None:  # noqa: FBT001
+@click.argument("file", type=EXISTING_FILE)
+@json_option()
+def explain(file: Path, *, as_json: bool) -> None:
     """Show what a table of write-once registers decides, given their quorums.
 
     FILE is TOML. [registers] has rows such as R0 = "- A _ ?", with one word per server: a value, -
@@ -326,9 +300,9 @@ def explain(file: Path, as_json: bool) -> None:  # noqa: FBT001
             name: registers.table_record(scene.states, table) for name, table in tables.items()
         }
         print(json.dumps(record, indent=2))
-    for name, table in tables.items():
-        if not as_json:
-            print({"contents": "by the registers:", "conclusions": "for who read them:"}[name])
+    else:
+        for name, table in tables.items():
+            print("by the registers:" if name == "contents" else "for a client that read them:")
             registers.print_scene(scene.states, table)
             print(registers.outcome(table))
     sys.exit(1 if len(decided(scene.contents)) > 1 else 0)

@@ -2,10 +2,9 @@
 
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, Final, TypeVar
+from functools import partial, wraps
+from typing import Any, Final
 
-import attrs
-import click
 import trio
 
 from coord.cli.console import (
@@ -18,13 +17,14 @@ from coord.cli.console import (
     give_up,
     with_reasons,
 )
-from coord.cli.servers import client_config, connected, hosts_option, shown
-from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, ZooKeeperError
+from coord.cli.options import flag
+from coord.cli.servers import client_config, hosts_option, run_connected, shown
+from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.client.administration import alter
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 from coord.wire.errors import Unimplemented
-from coord.wire.requests import AlterReply, EnsembleTold, MemberTold, ReconfigRequest
+from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
 
 PATIENCE_S: Final = 30.0
 """The longest wait for a leader, or for another change to finish."""
@@ -35,7 +35,7 @@ VOTER: Final = "voter"
 OBSERVER: Final = "observer"
 
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
+dry_run_option = flag("--dry-run", help="Only show what may fail before, during and after.")
 
 
 class ReconfigError(Exception):
@@ -44,14 +44,6 @@ class ReconfigError(Exception):
     def __init__(self, sentence: str, status: int = REFUSED) -> None:
         super().__init__(sentence)
         self.status = status
-
-
-def change_options(command: _Command) -> _Command:
-    """Give a command the options that all have which change the ensemble."""
-    dry_run = click.option(
-        "--dry-run", is_flag=True, help="Only say what will be possible before, during and after."
-    )
-    return dry_run(hosts_option(command))
 
 
 class ReconfigClient:
@@ -68,14 +60,14 @@ class ReconfigClient:
 
     async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
         """Return the result of a change without making it. Raises ReconfigError."""
-        return await self._patiently(_request(joining, leaving), is_trial=True)
+        return await self._ask_until_free(_request(joining, leaving), is_trial=True)
 
     async def change(self, joining: str = "", leaving: str = "") -> None:
         """Make a change. Raises ReconfigError."""
         wanted = _request(joining, leaving)
-        previewed = await self._patiently(wanted, is_trial=True)
+        previewed = await self._ask_until_free(wanted, is_trial=True)
         try:
-            await self._patiently(wanted, is_trial=False)
+            await self._ask_until_free(wanted, is_trial=False)
         except NoAuth:
             why = NOT_ALLOWED if previewed.before.has_super else NOBODY_ALLOWED
             raise ReconfigError(why) from None
@@ -84,9 +76,19 @@ class ReconfigClient:
             if _shape(await self.look()) != _shape(previewed):
                 raise
 
-    async def _patiently(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
+    async def show_and_change(
+        self, joining: str, leaving: str = "", *, dry_run: bool
+    ) -> AlterReply:
+        """Print what a change means, and make it unless this is a dry run."""
+        reply = await self.preview(joining, leaving)
+        print_phases(reply.before, reply.after)
+        if not dry_run:
+            await self.change(joining, leaving)
+        return reply
+
+    async def _ask_until_free(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
         """Retry while another change is in progress."""
-        hindrance = ReconfigError(NO_LEADER, UNAVAILABLE)
+        failure = ReconfigError(NO_LEADER, UNAVAILABLE)
         with trio.move_on_after(PATIENCE_S):
             while True:
                 reply = await self._ask(wanted, is_trial=is_trial)
@@ -99,9 +101,9 @@ class ReconfigClient:
                     misfits = is_kept and reply.refusal.startswith("quorums = ")
                     hint = ": name others with --quorums" if misfits else ""
                     raise ReconfigError(f"refused: {reply.refusal}{hint}")
-                hindrance = ReconfigError(NOT_OVER, NOT_YET)
+                failure = ReconfigError(NOT_OVER, NOT_YET)
                 await trio.sleep(ASK_AGAIN_S)
-        raise hindrance
+        raise failure
 
     async def _ask(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
         with trio.move_on_after(PATIENCE_S):
@@ -110,36 +112,39 @@ class ReconfigClient:
 
 
 def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) -> None:
-    """Let a command talk to an ensemble; end the process where something is in its way."""
-
-    async def talk(config: ClientConfig) -> None:
-        async with connected(config) as zk:
-            await work(ReconfigClient(zk, None if config.tls is None else config.tls.context()))
-
+    """Connect and run `work`. An error exits with one line."""
     no_answer = f"no server of {shown(hosts)} serves: `coord status` says why"
-    another = "the server changes nothing so: it is another one, or an older coord"
     lost = "the connection was lost: `coord member list` says what was done"
     ends: Ends = {
-        trio.TooSlowError: (UNAVAILABLE, lambda _: no_answer),
-        Unimplemented: (REFUSED, lambda _: another),
-        ConnectionLoss: (UNAVAILABLE, lambda _: lost),
-        ZooKeeperError: (
-            REFUSED,
-            lambda error: with_reasons(f"refused: {type(error).__name__}", error),
-        ),
+        trio.TooSlowError: (UNAVAILABLE, no_answer),
+        Unimplemented: (REFUSED, "the server lacks this command: it is not coord, or too old"),
+        ConnectionLoss: (UNAVAILABLE, lost),
+        ZooKeeperError: (REFUSED, lambda e: with_reasons(f"refused: {type(e).__name__}", e)),
         ValueError: (WRONG, str),
     }
     with explained(ends):
+        config = client_config(hosts)
+        tls = None if config.tls is None else config.tls.context()
         try:
-            trio.run(talk, client_config(hosts))
-        except ReconfigError as hindrance:
-            give_up(str(hindrance), hindrance.status)
+            run_connected(config, lambda zk: work(ReconfigClient(zk, tls)))
+        except ReconfigError as error:
+            give_up(str(error), error.status)
 
 
-def tell_phases(before: EnsembleTold, after: EnsembleTold) -> None:
-    """Print what may fail before a change, during it and after."""
-    for line in phases(before, after):
-        print(line, flush=True)
+def connecting(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Add --hosts to an async command, and pass it a `ReconfigClient` first."""
+
+    @hosts_option
+    @wraps(work)
+    def command(hosts: str, **options: Any) -> None:
+        run_reconfig(hosts, partial(work, **options))
+
+    return command
+
+
+def print_phases(before: EnsembleTold, after: EnsembleTold) -> None:
+    """Print what may fail before, during and after a change."""
+    print(*phases(before, after), sep="\n", flush=True)
 
 
 def _request(joining: str, leaving: str) -> ReconfigRequest:
@@ -156,7 +161,7 @@ def _shape(reply: AlterReply) -> object:
 NO_LEADER: Final = (
     f"no leader has answered for {PATIENCE_S:g} s: `coord status` says what is missing"
 )
-NOT_OVER: Final = f"another change is not over after {PATIENCE_S:g} s: look at its log"
+NOT_OVER: Final = f"another change is still in progress after {PATIENCE_S:g} s: see the log"
 ONLY_SHA1: Final = "the leader runs a release that knows only SHA-1: upgrade every replica first"
 NOT_ALLOWED: Final = (
     "only the super user may change the ensemble: COORD_AUTH=digest:super:PASSWORD. If the password"
@@ -165,54 +170,41 @@ NOT_ALLOWED: Final = (
     " operations.md"
 )
 NOBODY_ALLOWED: Final = (
-    "the ensemble has no super user, who alone may change it: write super_digest into the file of"
-    " one replica, start that again, and ask it with COORD_AUTH=digest:super:PASSWORD"
+    "the ensemble has no super user, and only that user may change it: add super_digest to the file"
+    " of one replica, restart it, and connect to it with COORD_AUTH=digest:super:PASSWORD"
 )
 
 
-def body_of(told: EnsembleTold) -> LiveVoters:
+def voters_of(told: EnsembleTold) -> LiveVoters:
     """Return the voters. Raises QuorumError if the quorum system does not fit them."""
     voters = [member.id for member in told.members if member.role == VOTER]
     up = frozenset(member.id for member in told.members if member.is_whole)
     return LiveVoters(parse(told.quorums, voters), up)
 
 
-def with_member(told: EnsembleTold, member: MemberTold, quorums: str) -> EnsembleTold:
-    """Return an ensemble with this member, and with other quorums if these are given."""
-    others = [other for other in told.members if other.id != member.id]
-    members = tuple(sorted([*others, member], key=lambda each: each.id))
-    return attrs.evolve(told, members=members, quorums=quorums or told.quorums)
-
-
-def without(told: EnsembleTold, replica: int) -> EnsembleTold:
-    """Return an ensemble without one of its members."""
-    members = tuple(member for member in told.members if member.id != replica)
-    return attrs.evolve(told, members=members)
-
-
 def phases(before: EnsembleTold, after: EnsembleTold) -> Iterator[str]:
     """Say what may fail before, during and after a change."""
-    old, new = body_of(before), body_of(after)
+    old, new = voters_of(before), voters_of(after)
     if _described(old) == _described(new) and old.up == new.up:
-        yield f"the quorums stay as they are: {_borne(old)}"
+        yield f"the quorums stay as they are: {_tolerated(old)}"
         return
-    yield f"before: {_described(old)}: {_borne(old)}"
-    yield f"during: quorums of both are needed: {_borne(old, new)}"
-    yield f"after:  {_described(new)}: {_borne(new)}"
+    yield f"before: {_described(old)}: {_tolerated(old)}"
+    yield f"during: quorums of both are needed: {_tolerated(old, new)}"
+    yield f"after:  {_described(new)}: {_tolerated(new)}"
 
 
 def abilities(told: EnsembleTold) -> str:
     """Describe the quorums, and what may fail."""
-    body = body_of(told)
-    return f"{_described(body)}: {_borne(body)}"
+    live = voters_of(told)
+    return f"{_described(live)}: {_tolerated(live)}"
 
 
-def _described(body: LiveVoters) -> str:
-    voters = named(body.system.members).replace("replica", "voter", 1)
-    return f"{voters}, {body.system.text}"
+def _described(live: LiveVoters) -> str:
+    voters = named(live.system.members).replace("replica", "voter", 1)
+    return f"{voters}, {live.system.text}"
 
 
-def _borne(*bodies: LiveVoters) -> str:
+def _tolerated(*sides: LiveVoters) -> str:
     """Say what may fail or, if a quorum is missing already, what to do."""
-    missing = (shortage(body.system, body.up, has_leader=True) for body in bodies)
-    return next(filter(None, missing), str(tolerance(*bodies)))
+    missing = (shortage(live.system, live.up, has_leader=True) for live in sides)
+    return next(filter(None, missing), str(tolerance(*sides)))

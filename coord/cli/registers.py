@@ -62,14 +62,14 @@ def read_scene(path: Path) -> Scene:
     except (OSError, ValueError) as error:
         raise RegistersError(f"{path}: {error}") from None
     if unknown := set(raw) - {"registers", "quorums", "owned"}:
-        raise RegistersError(f"{excerpt(min(unknown))}: known are registers, quorums and owned")
+        raise RegistersError(f"{excerpt(min(unknown))}: the keys are registers, quorums and owned")
     rows, starts = raw.get("registers"), raw.get("quorums")
     if not isinstance(rows, dict) or not isinstance(starts, dict) or not rows:
         raise RegistersError('[registers] and [quorums] are needed, each with R0 = "..."')
     states = [_row(name, number, text) for number, (name, text) in enumerate(rows.items())]
     if len({len(row) for row in states}) > 1 or len(states) > SETS_MAX:
         raise RegistersError(
-            f"registers: each row needs one word a server, and at most {SETS_MAX} rows may be"
+            f"registers: each row needs one word per server; at most {SETS_MAX} rows"
         )
     return Scene(tuple(states), _quorum_table(starts, len(states[0])), _owned(raw.get("owned", [])))
 
@@ -91,7 +91,7 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
             tokens = Tokens(str(text))
             expression = read_expression(tokens)
             if tokens.next:
-                raise RegistersError(f"quorums: {name}: {tokens.found()} is too much")
+                raise RegistersError(f"quorums: {name}: unexpected {tokens.found()}")
             quorums = tuple(sorted(minimal_quorums(expression)))
         except QuorumError as error:
             raise RegistersError(f"quorums: {name}: {error}") from None
@@ -101,7 +101,7 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
             raise RegistersError(f"quorums: {name} names a server after S{servers - 1}")
         found.append((_number(name), quorums))
     if not found or min(found)[0] != 0:
-        raise RegistersError("quorums: the table begins with R0")
+        raise RegistersError("quorums: the table must begin with R0")
     return QuorumTable(tuple(sorted(found)))
 
 
@@ -113,7 +113,7 @@ def _owned(names: object) -> frozenset[int]:
 
 def _number(name: str) -> int:
     if not name.startswith("R") or not name[1:].isdecimal() or len(name) > 9:
-        raise RegistersError(f"{excerpt(name)} is no register set; write R0, R1, ...")
+        raise RegistersError(f"{excerpt(name)} is not a register set; write R0, R1, ...")
     return int(name[1:])
 
 
@@ -122,18 +122,14 @@ def print_scene(
     table: DecisionTable,
     *,
     names: Sequence[str] = (),
-    servers: Mapping[int, str] | None = None,
+    server: str = "S",
 ) -> None:
     """Print register sets, their contents, and what each of their quorums decides."""
-    columns = servers or {server: f"S{server}" for server in sorted(states[0])}
-    shown = Table(box=None)
-    shown.add_column("")
-    for heading in columns.values():
-        shown.add_column(heading)
-    shown.add_column("quorums")
+    columns = sorted(states[0])
+    shown = Table("", *(f"{server}{each}" for each in columns), "quorums", box=None)
     for number, (registers, row) in enumerate(zip(states, table, strict=True)):
         name = names[number] if names else f"R{number}"
-        cells = [registers.get(server, UNKNOWN) for server in columns]
+        cells = [registers.get(each, UNKNOWN) for each in columns]
         shown.add_row(name, *cells, _decisions(row))
     table_console().print(shown)
 

@@ -1,12 +1,14 @@
 """`coord rescue FOLDER`: founds a new ensemble from the last surviving replica's data."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from pathlib import Path
 
 import click
 
-from coord.cli.console import REFUSED, WRONG, Ends, give_up, shown_time
+from coord.cli.console import REFUSED, WRONG, give_up, shown_time
 from coord.cli.data_errors import data_errors
+from coord.cli.options import PATH, flag
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment
 from coord.consensus.configuration import shown_number
 from coord.storage.errors import DamagedLog
@@ -16,9 +18,9 @@ from coord.wire.address import Address
 
 
 @click.command()
-@click.argument("folder", type=click.Path(path_type=Path))
-@click.option("--yes", is_flag=True, help="Do not ask.")
-def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
+@click.argument("folder", type=PATH)
+@flag("--yes", help="Do not ask.")
+def rescue(folder: Path, *, yes: bool) -> None:
     """Found a new ensemble from the data in FOLDER, after a quorum is lost for good.
 
     FOLDER is the data folder of a stopped replica. Writes that this replica never received are
@@ -29,27 +31,19 @@ def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
     Exit status: 0 done; 1 another replica serves or holds more, you said no, or the disk fails; 2
     FOLDER cannot be used.
     """
-    own: Ends = {
-        DamagedLog: (
-            REFUSED,
-            lambda fault: (
-                f"{fault}. If others survive, rescue the folder of one; else {way_out(folder)}"
-            ),
-        ),
-    }
-    with data_errors(folder, unusable=WRONG, own=own):
-        found = Rescue(folder, may_lack_entries=True)
-        try:
-            survivor = found.survivor
-            for hindrance in _hindrances(survivor):
-                give_up(hindrance, REFUSED)
-            for line in _told(survivor):
-                print(line)
-            if not yes:
-                click.confirm("Found a new ensemble with this state?", abort=True)
-            kept = found.carry_out()
-        finally:
-            found.close()
+
+    def damaged(fault: DamagedLog) -> str:
+        return f"{fault}. If others survive, rescue the folder of one; else {way_out(folder)}"
+
+    errors = data_errors(folder, unusable=WRONG, own={DamagedLog: (REFUSED, damaged)})
+    with errors, closing(Rescue(folder, may_lack_entries=True)) as found:
+        survivor = found.survivor
+        for reason in _objections(survivor):
+            give_up(reason, REFUSED)
+        print(*_consequences(survivor), sep="\n")
+        if not yes:
+            click.confirm("Found a new ensemble with this state?", abort=True)
+        kept = found.carry_out()
     others = [str(m.id) for m in survivor.configuration.members if m.id != survivor.replica]
     print(f"done; the old data are kept in {kept}")
     print(f"start replica {survivor.replica} now")
@@ -57,7 +51,7 @@ def rescue(folder: Path, yes: bool) -> None:  # noqa: FBT001 - click's way
         print(f"then the others ({', '.join(others)}), each with an empty data folder")
 
 
-def _told(survivor: Survivor) -> Iterator[str]:
+def _consequences(survivor: Survivor) -> Iterator[str]:
     """Describe what is kept and what is lost."""
     last, committed = survivor.last_index, survivor.commit_index
     yield (
@@ -74,7 +68,7 @@ def _told(survivor: Survivor) -> Iterator[str]:
     )
 
 
-def _hindrances(survivor: Survivor) -> Iterator[str]:
+def _objections(survivor: Survivor) -> Iterator[str]:
     """Ask the other members, at their last known addresses, for reasons against a rescue."""
     tls = tls_of_environment()
     for member in survivor.configuration.members:
@@ -84,8 +78,8 @@ def _hindrances(survivor: Survivor) -> Iterator[str]:
         told = said_by(address, tls)
         if told == {}:
             print(NOT_KNOWN.format(member.id, address))
-        elif told and (hindrance := objection(survivor, told)):
-            yield f"replica {member.id} at {address} {hindrance}"
+        elif told and (reason := objection(survivor, told)):
+            yield f"replica {member.id} at {address} {reason}"
 
 
 def objection(survivor: Survivor, told: Mapping[str, str]) -> str:

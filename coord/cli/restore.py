@@ -1,15 +1,14 @@
 """`coord restore FILE CONFIG`: founds a new ensemble from a backup."""
 
 import sys
-from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
-from coord.cli.backup_file import STANDARD, described
-from coord.cli.console import REFUSED, WRONG, Ends, give_up, in_epoch_ms, progress, shown_time, warn
+from coord.cli.backup_file import described, source
+from coord.cli.console import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
 from coord.cli.data_errors import data_errors
+from coord.cli.options import PATH, epoch_ms, option, parsed
 from coord.cli.servers import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.config import Config, ConfigError, load
 from coord.storage.backups import BackupSummary
@@ -18,15 +17,11 @@ from coord.storage.founding import restore as restore_into
 from coord.storage.replay import LossError, Replay, WantedState, restore_moment
 
 
-def _zxid(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+def _zxid(text: str) -> int:
     try:
-        return None if text is None else int(text, 0)
+        return int(text, 0)
     except ValueError:
-        raise click.BadParameter(f"{text} is no zxid: write 0x1f or 31") from None
-
-
-def _source(file: str) -> AbstractContextManager[BinaryIO]:
-    return nullcontext(sys.stdin.buffer) if file == STANDARD else Path(file).open("rb")
+        raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
 
 
 def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
@@ -43,8 +38,8 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
             advance(done, summary.records)
 
         if not is_folder:
-            with _source(file) as source:
-                return restore_into(config.data_dir, source, founding, tell, warn=warn)
+            with source(file) as backup:
+                return restore_into(config.data_dir, backup, founding, tell, warn=warn)
         try:
             replay = restore_moment(Path(file), moment, config.data_dir, founding, tell, warn)
         except LossError as error:
@@ -60,7 +55,7 @@ def _warn_of(replay: Replay, moment: WantedState) -> None:
     if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
         warn(
             f"the last write in the folder is of {shown_time(last_ms)}, before the time of"
-            " --at. If the follower had stopped by then, later writes are not restored"
+            " --at. If `--follow` had stopped by then, later writes are not restored"
         )
 
 
@@ -83,9 +78,9 @@ def refuse_beside(config: Config) -> None:
 
 @click.command()
 @click.argument("file")
-@click.argument("config", type=click.Path(path_type=Path))
-@click.option("--at", callback=in_epoch_ms, help="That of a time: 2026-12-20T10:30, in UTC.")
-@click.option("--zxid", callback=_zxid, help="That after the operation with this number.")
+@click.argument("config", type=PATH)
+@option("--at", callback=parsed(epoch_ms), help="Restore this time: 2026-12-20T10:30, in UTC.")
+@option("--zxid", callback=parsed(_zxid), help="Restore the state right after this write.")
 def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     """Found a new ensemble from the backup in FILE (- for standard input).
 

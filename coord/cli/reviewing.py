@@ -3,22 +3,24 @@
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final
 
 import click
+import trio
 
 from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, give_up, with_reasons
-from coord.cli.servers import connected, shown
+from coord.cli.options import combined, flag
+from coord.cli.servers import Result, run_connected, shown
+from coord.client import Client, ClientConfig, ConnectionLoss, ZooKeeperError
 from coord.difference import visible
+from coord.publishing.edits import ChangedMeanwhile, PublishError
 
-if TYPE_CHECKING:
-    from coord.client import Client, ClientConfig
-
-Result = TypeVar("Result")
 _COLOURS: Final = {"-": "red", "+": "green", "@": "cyan"}
 
-yes_option = click.option("--yes", "-y", is_flag=True, help="Write without asking.")
-dry_run_option = click.option("--dry-run", is_flag=True, help="Show the difference, and stop.")
+review_options = combined(
+    flag("--dry-run", help="Show the diff, and write nothing."),
+    flag("--yes", "-y", help="Write without asking."),
+)
 
 
 def show(heading: str, lines: Iterable[str] = ()) -> None:
@@ -28,6 +30,11 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
     text = "\n".join(click.style(t, fg=c) if c and has_colours else t for t, c in told)
     encoding = sys.stdout.encoding
     print(text.encode(encoding, "backslashreplace").decode(encoding))
+
+
+def file_error(error: OSError) -> str:
+    """Describe the error of a file whose name may hold control characters."""
+    return visible(f"{error.filename}: {error.strerror}" if error.filename else str(error))
 
 
 def confirm(question: str) -> None:
@@ -46,25 +53,16 @@ def confirm(question: str) -> None:
 
 def in_session(
     hosts: str,
-    config: "ClientConfig",
-    work: Callable[["Client"], Awaitable[Result]],
+    config: ClientConfig,
+    work: Callable[[Client], Awaitable[Result]],
     refused: int = REFUSED,
 ) -> Result:
     """Run `work` in its own session, so that no session is open while the user decides.
 
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
-    import trio
-
-    from coord.client import ConnectionLoss, ZooKeeperError
-    from coord.publishing.edits import ChangedMeanwhile, PublishError
-
-    async def run() -> Result:
-        async with connected(config) as zk:
-            return await work(zk)
-
     try:
-        return trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True)
+        return run_connected(config, work)
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
     except trio.TooSlowError:

@@ -63,7 +63,8 @@ class Running(abc.ABC):
         async with trio.open_nursery() as nursery:
             await nursery.start(self._take_signals, nursery.cancel_scope)
             try:
-                await self._connect()
+                async with connected(self._settings()) as zk:
+                    await self._work(zk)
             except trio.TooSlowError:
                 self._give_up(f"no server of {shown(self.hosts)} answers", UNAVAILABLE)
             except ZooKeeperError as error:
@@ -111,10 +112,6 @@ class Running(abc.ABC):
                     self._pass_on_reload()
                 elif self._take(number):
                     everything.cancel()
-
-    async def _connect(self) -> None:
-        async with connected(self._settings()) as zk:
-            await self._work(zk)
 
 
 def taken_signals() -> list[signal.Signals]:

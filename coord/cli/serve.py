@@ -6,13 +6,16 @@ from pathlib import Path
 import click
 
 from coord.cli.hangups import Hangups
+from coord.cli.options import PATH
 from coord.cli.stderr import log_options, logging_to_stderr
 from coord.lazy import lasting_imports
 
 
 @click.command()
-@click.argument("config", type=click.Path(path_type=Path))
-@click.option("--join", metavar="HOSTS", default="", help="the same as the key `join`")
+@click.argument("config", type=PATH)
+@click.option(
+    "--join", metavar="HOSTS", default="", help="Join the ensemble at HOSTS, like the key `join`."
+)
 @log_options
 def serve(config: Path, join: str, log_level: str, log_format: str) -> None:
     """Run one replica with the configuration CONFIG, until SIGTERM, SIGINT or a terminal hang-up.

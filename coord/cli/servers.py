@@ -6,9 +6,9 @@ The rest of coord is imported inside functions, so that `--help` loads neither T
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -17,21 +17,23 @@ if TYPE_CHECKING:
     from coord.config import Config
     from coord.wire.address import Address
 
+Result = TypeVar("Result")
+
 DEFAULT_HOSTS = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
 NOT_SET = "neither --hosts nor COORD_HOSTS is set"
 TIMEOUT_S = 2.0
 """The socket timeout for a four-letter word."""
 CONNECTED_WITHIN_S = 10.0
 NOT_KNOWN = (
-    "not known: whether replica {} serves. Somebody at {} does not say how it is: set COORD_TLS_CA"
-    " if it speaks TLS there, or be sure that it is stopped"
+    "cannot tell whether replica {} serves: {} accepts connections but reports no status. Set"
+    " COORD_TLS_CA if it uses TLS, or make sure that it is stopped"
 )
 
 hosts_option = click.option(
     "--hosts",
     default=lambda: os.environ.get("COORD_HOSTS", DEFAULT_HOSTS),
-    show_default="COORD_HOSTS, else the three of `coord dev`",
-    help="Client addresses, host:port separated by commas, or a name with SRV records.",
+    show_default="COORD_HOSTS, else those of `coord dev`",
+    help="The servers' client addresses (host:port,host:port), or a name with SRV records.",
 )
 
 
@@ -48,8 +50,10 @@ def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None, ip: 
 
     `ip` selects one of the host's addresses. By default the first that accepts is used.
     """
+    from coord.wire.address import certified_name
+
     with _connected(ip or host, port) as plain:
-        connection = plain if tls is None else _encrypted(plain, host, tls)
+        connection = tls.wrap_socket(plain, server_hostname=certified_name(host)) if tls else plain
         with connection:
             # The fifth byte lets a TLS server see at once that this is not TLS.
             connection.sendall(f"{word}\n".encode())
@@ -67,12 +71,6 @@ def _connected(host: str, port: int) -> socket.socket:
         with suppress(OSError):
             return socket.create_connection((ip, port), timeout=TIMEOUT_S)
     return socket.create_connection((last, port), timeout=TIMEOUT_S)
-
-
-def _encrypted(plain: socket.socket, host: str, tls: ssl.SSLContext) -> socket.socket:
-    from coord.wire.address import certified_name
-
-    return tls.wrap_socket(plain, server_hostname=certified_name(host))
 
 
 def monitor(
@@ -156,6 +154,18 @@ async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
         async with connect(config) as zk:
             scope.deadline = float("inf")
             yield zk
+
+
+def run_connected(config: "ClientConfig", work: Callable[["Client"], Awaitable[Result]]) -> Result:
+    """Run `work` in a session of its own, and return its result."""
+    import trio
+
+    async def run() -> Result:
+        async with connected(config) as zk:
+            return await work(zk)
+
+    # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
+    return trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True)
 
 
 def hosts_for_command(hosts: str) -> str:

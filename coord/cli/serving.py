@@ -45,8 +45,8 @@ def joining(config: Config, hosts: str) -> Config:
     """Add `--join` to the configuration. Warn if the file lacks the key."""
     if hosts and not config.join:
         LOG.warning(
-            'write join = "%s" into the file, too: started without it and with an empty folder, as'
-            " after the loss of a disk, this replica would found an ensemble of its own",
+            'write join = "%s" into the file, too: without it, a start with an empty folder, as'
+            " after the loss of a disk, would found a separate ensemble",
             shown(hosts) + ("?..." if "?" in hosts else ""),
         )
     return attrs.evolve(config, join=hosts or config.join)

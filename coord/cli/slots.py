@@ -160,19 +160,18 @@ def _by_index(text: str) -> dict[int, str]:
     return {int(index): told for index, told in pairs}
 
 
-def written(epoch: int) -> str:
+def written(epoch: int, separator: str = ".") -> str:
     """Format an epoch as its counter and its owner."""
-    return f"{epoch >> 16}.{epoch >> 8 & 0xFF}"
+    return f"{epoch >> 16}{separator}{epoch >> 8 & 0xFF}"
 
 
 def print_slots(slots: Sequence[LogSlot]) -> None:
     """Print each slot as a table of registers, with its outcome."""
     if not slots:
-        print("no entry is known that is not committed")
+        print("no uncommitted entry is known")
     for slot in slots:
         print(f"slot {slot.index}:")
-        servers = {voter: f"replica {voter}" for voter in slot.registers[0]}
-        print_scene(slot.registers, slot.table, names=slot.names, servers=servers)
+        print_scene(slot.registers, slot.table, names=slot.names, server="replica ")
         print(f"  {outcome(slot.table)}")
 
 

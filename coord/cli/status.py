@@ -2,7 +2,6 @@
 
 import json
 import os
-import ssl
 import sys
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn
@@ -15,9 +14,10 @@ from rich.table import Table
 from rich.text import Text
 
 from coord.cli.asking import Row, ask_all
-from coord.cli.console import TABLE_WIDTH, warn
+from coord.cli.console import TABLE_WIDTH, compact_table, warn
+from coord.cli.options import flag, json_option
 from coord.cli.servers import hosts_option, is_guessed
-from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots
+from coord.cli.slots import print_slots, slot_record, uncommitted_slots, voted_slots, written
 from coord.client import ClientConfig, ClientConfigError
 from coord.client.servers import service_of
 from coord.status.diagnosis import diagnose, is_former, known_as, newest_of, releases, remarks
@@ -27,15 +27,10 @@ HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "la
 
 @click.command()
 @hosts_option
-@click.option("--json", "as_json", is_flag=True, help="Print everything as JSON.")
-@click.option("--explain", is_flag=True, help="Show what may become of uncommitted entries.")
-@click.option("--strict", is_flag=True, help="Judge the ensemble, though one replica is asked.")
-def status(
-    hosts: str,
-    as_json: bool,  # noqa: FBT001 - click's way
-    explain: bool,  # noqa: FBT001
-    strict: bool,  # noqa: FBT001
-) -> None:
+@json_option()
+@flag("--explain", help="Show what may become of uncommitted entries.")
+@flag("--strict", help="Let the exit status cover the ensemble, even if one replica is asked.")
+def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     """Show every replica, and say what is wrong, what still works, and what to do.
 
     A name with several addresses stands for every replica behind it. Without --hosts and
@@ -56,7 +51,10 @@ def status(
         config = _config(hosts)
         tls = None if config.tls is None else config.tls.context()
         if is_guessed(hosts):
-            config, tls = _found_here(tls)
+            from coord.cli.own_host import hosts_here
+
+            hosts, tls = hosts_here(tls)
+            config = _config(hosts)
         service = service_of(config.hosts.addresses[0][0])
     except ClientConfigError as error:
         _refuse(error.faults)
@@ -82,15 +80,6 @@ def _config(hosts: str) -> ClientConfig:
     return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
 
 
-def _found_here(tls: ssl.SSLContext | None) -> tuple[ClientConfig, ssl.SSLContext | None]:
-    from coord.cli.own_host import hosts_here
-
-    found = hosts_here(tls)
-    if found.note:
-        warn(found.note)
-    return _config(found.hosts), found.tls
-
-
 def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
     for fault in faults:
         warn(fault)
@@ -103,17 +92,11 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     if not console.is_terminal:
         console.width = TABLE_WIDTH
     console.print(_table(rows, is_narrow=console.width < TABLE_WIDTH))
-
-    def say(line: str) -> None:
+    founded = [row for row in rows if row.get("coord_quorums")]
+    quorums = f"quorums: {newest_of(founded)['coord_quorums']}" if founded else ""
+    notes = (remark for row in rows for remark in remarks(row, rows))
+    for line in filter(None, (quorums, releases(rows), _share_by_votes(rows), *notes, *findings)):
         console.print(Text(line), soft_wrap=not console.is_terminal)
-
-    if founded := [row for row in rows if row.get("coord_quorums")]:
-        say(f"quorums: {newest_of(founded)['coord_quorums']}")
-    for line in (releases(rows), _share_by_votes(rows)):
-        if line:
-            say(line)
-    for line in (*(remark for row in rows for remark in remarks(row, rows)), *findings):
-        say(line)
 
 
 def _share_by_votes(rows: Sequence[Row]) -> str:
@@ -132,10 +115,8 @@ def _share_by_votes(rows: Sequence[Row]) -> str:
 
 
 def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
-    table = Table(box=None, pad_edge=False, collapse_padding=True)
     headings = [heading for heading in HEADINGS if not is_narrow or heading != "applied"]
-    for heading in headings:
-        table.add_column(heading, overflow="fold")
+    table = compact_table(headings)
     newest = max((int(row.get("coord_commit_index", "0")) for row in rows), default=0)
     for row in rows:
         if "fault" in row:
@@ -151,7 +132,7 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
             "replica": row.get("coord_replica", "?"),
             "address": row["address"],
             "role": role,
-            "epoch": _epoch(int(row.get("coord_epoch", "0"))),
+            "epoch": written(int(row.get("coord_epoch", "0")), " of "),
             "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
             "applied": applied,
             "lag": str(newest - int(applied)),
@@ -159,7 +140,3 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
         }
         table.add_row(*(cells[heading] for heading in headings))
     return table
-
-
-def _epoch(epoch: int) -> str:
-    return f"{epoch >> 16} of {epoch >> 8 & 0xFF}"

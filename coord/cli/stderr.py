@@ -14,7 +14,7 @@ import os
 import select
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from queue import Full, Queue
@@ -22,6 +22,8 @@ from threading import Thread
 from typing import Any, Final
 
 import click
+
+from coord.cli.options import Decorator, combined, option
 
 LEVELS: Final = ("debug", "info", "warning", "error")
 FORMATS: Final = ("text", "json")
@@ -38,27 +40,17 @@ PRIORITIES: Final = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3, "CRITICAL"
 """The levels of systemd's journal."""
 
 
-def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --log-level and --log-format to a command."""
-    level = click.option(
-        "--log-level",
-        type=click.Choice(LEVELS, case_sensitive=False),
-        default="info",
-        show_default=True,
-        envvar="COORD_LOG_LEVEL",
-        show_envvar=True,
-        help="The least grave lines that a replica writes to standard error.",
+def _log_option(name: str, choices: tuple[str, ...], default: str, meaning: str) -> Decorator:
+    kind, variable = click.Choice(choices, case_sensitive=False), f"COORD_LOG_{name.upper()}"
+    return option(
+        f"--log-{name}", type=kind, default=default, envvar=variable, show_envvar=True, help=meaning
     )
-    form = click.option(
-        "--log-format",
-        type=click.Choice(FORMATS, case_sensitive=False),
-        default="text",
-        show_default=True,
-        envvar="COORD_LOG_FORMAT",
-        show_envvar=True,
-        help="How it writes them; json: an object a line.",
-    )
-    return level(form(command))
+
+
+log_options = combined(
+    _log_option("level", LEVELS, "info", "The lowest level that a replica logs to standard error."),
+    _log_option("format", FORMATS, "text", "The log's format; json has one object per line."),
+)
 
 
 @contextmanager
@@ -168,7 +160,7 @@ class StandardError(logging.Handler):
 
     def _lost_lines(self) -> bytes:
         lost, self._lost = self._lost, 0
-        text = f"{lost} lines are lost: nobody took them from standard error"
+        text = f"{lost} lines are lost: standard error was blocked"
         record = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
         return f"{self.format(record)}\n".encode()
 

@@ -28,8 +28,8 @@ DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--a
 def version(package: Path = PACKAGE) -> str:
     """Return one line: `coord 0.1.0 (commit 0123456789ab, compiled, Python 3.11.2)`."""
     found = commit(package)
-    facts = [f"commit {found}"] if found else []
-    return f"coord {coord.__version__} ({', '.join([*facts, _build(package), _python()])})"
+    facts = (found and f"commit {found}", _build(package), f"Python {platform.python_version()}")
+    return f"coord {coord.__version__} ({', '.join(filter(None, facts))})"
 
 
 def commit(package: Path) -> str:
@@ -60,10 +60,6 @@ def _build(package: Path) -> str:
         reason = why_not_compiled(package)
         return f"not compiled: {reason}" if reason else "not compiled"
     return "compiled from other sources: install it again" if outdated(package) else "compiled"
-
-
-def _python() -> str:
-    return f"Python {platform.python_version()}"
 
 
 def _compiled_files(package: Path) -> list[Path]:

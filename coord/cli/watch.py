@@ -10,27 +10,21 @@ from typing import IO
 import click
 
 from coord.cli.console import warn
+from coord.cli.options import command_argument, flag, json_option
 from coord.cli.running import Running, start_child, start_failure
 from coord.cli.servers import hosts_for_command, hosts_option
-from coord.cli.znode import print_data, record
+from coord.cli.znode import for_terminal, print_line, record
 from coord.client import Client, Znode
 
 
 @click.command()
 @hosts_option
-@click.option("--json", "as_json", is_flag=True, help="Print each state as a line of JSON.")
-@click.option("--once", is_flag=True, help="End after the first state.")
-@click.option("--fail", is_flag=True, help="End when COMMAND fails.")
+@json_option(help="Print each state as a line of JSON.")
+@flag("--once", help="Exit after the first state.")
+@flag("--fail", help="Exit when COMMAND fails.")
 @click.argument("path")
-@click.argument("command", nargs=-1, type=click.UNPROCESSED)
-def watch(
-    hosts: str,
-    path: str,
-    command: tuple[str, ...],
-    as_json: bool,  # noqa: FBT001 - click's way
-    once: bool,  # noqa: FBT001
-    fail: bool,  # noqa: FBT001
-) -> None:
+@command_argument()
+def watch(hosts: str, path: str, command: tuple[str, ...], **flags: bool) -> None:
     """Print the data of the znode PATH now and after each change, or run COMMAND each time.
 
     If changes come faster than they are handled, some are skipped, but never the last. A missing
@@ -44,7 +38,7 @@ def watch(
     usage; 69 no server answers; 128 + n after signal n, which COMMAND gets too. SIGHUP ends the
     watch only if the terminal hangs up; otherwise it reopens the log file.
     """
-    Watching(hosts, path, command, as_json=as_json, once=once, fail=fail).main()
+    Watching(hosts, path, command, **flags).main()
 
 
 def _scratch() -> IO[bytes]:
@@ -95,7 +89,7 @@ class Watching(Running):
             elif state is None:
                 print("(no such znode)", flush=True)
             else:
-                print_data(state.data)
+                print_line(for_terminal(state.data))
             if self._once or self._signal or (self._fail and self._status):
                 return
 

@@ -16,10 +16,10 @@ def for_terminal(data: bytes) -> bytes:
     return "\n".join(map(visible, lines)).encode()
 
 
-def print_data(data: bytes) -> None:
-    """Write data and a newline."""
+def print_line(data: bytes) -> None:
+    """Write bytes and a newline to standard output."""
     sys.stdout.flush()
-    sys.stdout.buffer.write(for_terminal(data) + b"\n")
+    sys.stdout.buffer.write(data + b"\n")
     sys.stdout.buffer.flush()
 
 
@@ -62,9 +62,5 @@ def record(path: str, state: Znode | None) -> dict[str, Any]:
     """Return a state of a znode for JSON; "exists" is false while it is missing."""
     if state is None:
         return {"path": path, "exists": False}
-    return {
-        "path": path,
-        "exists": True,
-        **data_record(state.data),
-        "stat": stat_record(state.stat),
-    }
+    data, stat = data_record(state.data), stat_record(state.stat)
+    return {"path": path, "exists": True, **data, "stat": stat}

@@ -12,11 +12,11 @@ from coord import names
 from coord.client import Client
 from coord.client.parallel import for_each
 from coord.client.servers import open_any
-from coord.migration.relay import Place, RemoteRelay
+from coord.difference import first_few
+from coord.migration.relay import ClientRelay, Place
 
 ANSWERED_S: Final = 3.0
 ASKED_EVERY_S: Final = 10.0
-NAMED_MAX: Final = 10
 _CONNECTION: Final = re.compile(
     r"^ \S*/([\w.:%\[\]-]+)\[\d+\]\(.*\bsid=0x([0-9a-f]+),lop=(\w+)", re.MULTILINE
 )
@@ -49,12 +49,13 @@ class Census:
 
     def described(self, owner: int = 0) -> list[str]:
         """Describe the clients in a few phrases. The session `owner` is named first."""
-        groups: dict[str, list[OldConnection]] = {"owner": [], "writing": [], "connected": []}
+        groups: dict[str, list[str]] = {"owner": [], "writing": [], "connected": []}
         for each in self.connections:
             doing = "writing" if each.has_written else "connected"
-            groups["owner" if each.session == owner else doing].append(each)
+            name = f"{each.address} (session 0x{each.session:x})"
+            groups["owner" if each.session == owner else doing].append(name)
         lines = [
-            f"{what} past this address: {_listed(group)}" for what, group in groups.items() if group
+            f"{what} past the relay: {first_few(group)}" for what, group in groups.items() if group
         ]
         if self.silent:
             lines.append(
@@ -68,18 +69,18 @@ class Bypassers:
     """Reports the old ensemble's clients that bypass the relay."""
 
     def __init__(
-        self, servers: Sequence[Place], own: Client, door: RemoteRelay, say: Callable[[str], None]
+        self, servers: Sequence[Place], own: Client, relay: ClientRelay, say: Callable[[str], None]
     ) -> None:
         """`own` is this command's client of the old ensemble."""
         self._servers = servers
         self._own = own
-        self._door = door
+        self._relay = relay
         self._say = say
 
     async def census(self) -> Census:
         """Ask the old servers for these clients."""
         found = await take_census(self._servers)
-        return found.without({self._own.session.id, *await self._door.own_sessions()})
+        return found.without({self._own.session.id, *await self._relay.own_sessions()})
 
     async def tell(self, sentence: str, owner: int = 0) -> None:
         """Print a sentence, followed by these clients."""
@@ -92,15 +93,9 @@ class Bypassers:
             found = await self.census()
             now = {each.session for each in found.connections}, found.silent
             if now != told:
-                self._say("; ".join(found.described()) or "no client is left past this address")
+                self._say("; ".join(found.described()) or "no client is left past the relay")
             told = now
             await trio.sleep(ASKED_EVERY_S)
-
-
-def _listed(connections: Sequence[OldConnection]) -> str:
-    named = [f"{each.address} (session 0x{each.session:x})" for each in connections[:NAMED_MAX]]
-    more = len(connections) - len(named)
-    return ", ".join(named) + (f" and {more} more" if more else "")
 
 
 def connections_in(answer: str) -> list[OldConnection]:

@@ -102,7 +102,7 @@ class Copy:
         if not unsent:
             return ""
         path = min(unsent)
-        return f"{len(unsent)} znodes cannot be carried over, as {path}: {unsent[path]}"
+        return f"{len(unsent)} znodes cannot be copied, such as {path}: {unsent[path]}"
 
     async def check_target(self) -> None:
         """Raise Unimplemented if the target is not coord, or NoAuth if it refuses the copy."""
@@ -194,11 +194,7 @@ class Copy:
     async def disown(self) -> None:
         """Undo `adopt`: the owners stay with the source."""
         adopted, self._adopted = self._adopted, []
-        await self._ask(
-            self._target,
-            [Pending(OpCode.DELETE, DeleteRequest(path, -1)) for path in adopted],
-            passes=NoNode.code,
-        )
+        await self._delete(adopted)
         for path in adopted:
             self._kept.pop(path, None)
         await self._place_parents(adopted)
@@ -232,11 +228,7 @@ class Copy:
                 there[path] = znode
             elif self._kept.pop(path, None) is not None:
                 gone.append(path)
-        await self._ask(
-            self._target,
-            [Pending(OpCode.DELETE, DeleteRequest(path, -1)) for path in reversed(gone)],
-            passes=NoNode.code,
-        )
+        await self._delete(reversed(gone))
         born = [path for path in there if path not in self._kept]
         await self._read_acls(there)
         await self._place(there)
@@ -244,6 +236,10 @@ class Copy:
         self._changed |= self._missed
         self._missed.clear()
         self.zxid, self._is_busy = zxid, False
+
+    async def _delete(self, paths: Iterable[str]) -> None:
+        requests = [Pending(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
+        await self._ask(self._target, requests, passes=NoNode.code)
 
     async def _place_parents(self, paths: Iterable[str]) -> None:
         """Rewrite the parents, whose Stats changed when these children were created or deleted."""

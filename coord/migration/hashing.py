@@ -40,8 +40,8 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
     found = tuple(name for entry in acl for name in algorithms_of(credential, entry.id.id or ""))
     if not found:
         raise ValueError(
-            "the old ensemble hashes passwords with an algorithm that coord lacks, so none would"
-            f" fit its ACLs: its digestAlg is none of {', '.join(ALGORITHMS)}"
+            "the old ensemble hashes passwords with an algorithm that coord lacks, so no password"
+            f" would match its ACLs: its digestAlg is none of {', '.join(ALGORITHMS)}"
         )
     return found
 
@@ -70,5 +70,5 @@ async def hash_alike(target: Client, probed: Algorithms | None, sizes: Collectio
             f"the old ensemble's passwords need {names}, and the new one refuses that:"
             f" {reply.refusal if reply.is_busy else 'upgrade every replica of it first'}"
         )
-    reason = "as the old one does" if probed else "for the old one's ACLs hold such hashes"
+    reason = "as the old one does" if probed else "because the old one's ACLs hold such hashes"
     return f"the new ensemble now hashes passwords with {names}, {reason}"

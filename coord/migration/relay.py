@@ -17,8 +17,8 @@ Source: ConnectRequest and ConnectResponse in zookeeper.jute, the first frame in
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from functools import partial
-from typing import Final, TypeVar
+from functools import partial, wraps
+from typing import Any, Final, TypeVar, cast
 
 import attrs
 import trio
@@ -33,14 +33,14 @@ from coord.wire.records import Acl, ConnectRequest, ConnectResponse, Id, Request
 from coord.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
 
 PIECE_BYTES: Final = 64 << 10
-GREETING_BYTES_MAX: Final = 1024
+HANDSHAKE_BYTES_MAX: Final = 1024
 """A greater length is really a four-letter word."""
 REQUEST_BYTES_MAX: Final = 64 << 20
 """More than any server accepts, so that the server refuses a long request, not the relay."""
-DIALLED_S: Final = 3.0
-GREETED_S_MIN: Final = 1.0
+CONNECT_S: Final = 3.0
+HANDSHAKE_S_MIN: Final = 1.0
 """A server gets at least this long for the handshake, however short the session timeout."""
-BEGUN_S: Final = 0.5
+NEXT_SERVER_S: Final = 0.5
 """If a server opens no session in this time, the next server is asked too."""
 ATTEMPTS_MIN: Final = 3
 """One name may stand for several servers."""
@@ -50,7 +50,7 @@ _MEMBERS: Final = jute.encode(GetDataRequest("/zookeeper/config", watch=False))[
 _EMPTY: Final = jute.encode(GetDataRequest("/zookeeper/quota", watch=False))[:-1]
 _BODY_AT: Final = 8
 _ERROR: Final = slice(12, 16)
-_WANTS_TO_OWN: Final = jute.encode(RequestHeader(1, OpCode.CREATE)) + jute.encode(
+_MAKE_GLOBAL: Final = jute.encode(RequestHeader(1, OpCode.CREATE)) + jute.encode(
     CreateRequest("/zookeeper", b"", (Acl(1, Id("world", "anyone")),), CreateFlag.EPHEMERAL)
 )
 """Fails with NodeExists, but upgrades a local session to a global one first."""
@@ -63,7 +63,7 @@ _BROKEN: Final = (
     jute.DecodeError,
 )
 
-T = TypeVar("T")
+Method = TypeVar("Method", bound=Callable[..., Awaitable[Any]])
 Place = tuple[str, int]
 
 
@@ -72,7 +72,7 @@ class NobodyAnswers(Exception):  # noqa: N818 - says what is wrong
 
 
 @attrs.define
-class Greeted:
+class OldSession:
     """A session of the old ensemble, as seen in its handshake."""
 
     password: bytes | None
@@ -81,15 +81,29 @@ class Greeted:
     """When its client last sent something, by Trio's clock."""
 
     @property
-    def is_over(self) -> bool:
+    def has_expired(self) -> bool:
         """Whether it may have expired. The old ensemble cannot be asked: it may be stopped."""
         return trio.current_time() - self.heard_at >= self.timeout_ms / 1000
 
 
+def _in_own_loop(method: Method) -> Method:
+    """Let the copy's thread call a method, which then runs in the relay's loop."""
+
+    @wraps(method)
+    async def call(relay: "ClientRelay", *arguments: object, **named: object) -> object:
+        work = partial(method, relay, *arguments, **named)
+        run = partial(trio.from_thread.run, work, trio_token=relay.token)
+        is_here = trio.lowlevel.current_trio_token() is relay.token
+        return await (work() if is_here else trio.to_thread.run_sync(run))
+
+    return cast("Method", call)
+
+
 class ClientRelay:
-    """Forwards client connections to one of the two ensembles."""
+    """Forwards client connections to one of the two ensembles, in the loop that made it."""
 
     def __init__(self, source: Sequence[Place], target: Sequence[Place]) -> None:
+        self.token = trio.lowlevel.current_trio_token()
         self._source = itertools.cycle(source)
         self._target = itertools.cycle(target)
         self._size = max(ATTEMPTS_MIN, len(source), len(target))
@@ -97,14 +111,13 @@ class ClientRelay:
         self._zxid = 0
         self._opened = trio.Event()
         self._opened.set()
-        self._cuts: dict[trio.CancelScope, tuple[int, Greeted] | None] = {}
+        self._cuts: dict[trio.CancelScope, tuple[int, OldSession] | None] = {}
         """Each connection's cancel scope, with its session after the handshake."""
-        self.sessions: dict[int, Greeted] = {}
+        self.sessions: dict[int, OldSession] = {}
         """The old sessions that were connected when the relay was shut."""
         self.moved: dict[int, ConnectResponse] = {}
         """The new session for each old one that owns ephemeral znodes."""
-        self.changed_acls: set[str] = set()
-        """The znodes whose ACLs were changed through the relay."""
+        self._changed_acls: set[str] = set()
         self._found_nobody = False
 
     def take_found_nobody(self) -> bool:
@@ -112,16 +125,23 @@ class ClientRelay:
         found_nobody, self._found_nobody = self._found_nobody, False
         return found_nobody
 
+    def take_changed_acls(self) -> set[str]:
+        """Return the znodes whose ACLs were changed through the relay since the last call."""
+        changed, self._changed_acls = self._changed_acls, set()
+        return changed
+
     @property
     def connections(self) -> int:
         """How many clients are connected."""
         return len(self._cuts)
 
+    @_in_own_loop
     async def own_sessions(self) -> set[int]:
         """Return the sessions that are connected, or were when the relay was shut."""
         await trio.lowlevel.checkpoint()
         return {*self.sessions, *dict(filter(None, self._cuts.values()))}
 
+    @_in_own_loop
     async def shut(self) -> None:
         """Cut all connections, and make new ones wait. After the return, nothing passes."""
         self._opened = trio.Event()
@@ -131,6 +151,7 @@ class ClientRelay:
                 cut.cancel()
             await trio.lowlevel.checkpoint()
 
+    @_in_own_loop
     async def open(self, *, to_target: bool, zxid: int = 0) -> None:
         """Let clients through again, but only to servers that have reached `zxid`."""
         self._leads_to_target, self._zxid = to_target, zxid
@@ -140,7 +161,8 @@ class ClientRelay:
     async def serve(self, client: trio.abc.Stream) -> None:
         """Forward one connection until either side closes it."""
         async with client:
-            await self._opened.wait()
+            while not self._opened.is_set():  # the relay may shut again before this task runs
+                await self._opened.wait()
             with trio.CancelScope() as cut, suppress(*_BROKEN):
                 self._cuts[cut] = None
                 try:
@@ -150,11 +172,13 @@ class ClientRelay:
                 finally:
                     del self._cuts[cut]
 
-    async def begin_session(self, timeout_ms: int) -> ConnectResponse:
-        """Open a global session in the new ensemble, for a client that will resume it.
+    @_in_own_loop
+    async def move(self, session: int) -> int:
+        """Open the session in the new ensemble that replaces an old one. Return its id.
 
         Any server will do, so the switch works even while one of them does not serve.
         """
+        timeout_ms = self.sessions[session].timeout_ms
         begun: list[ConnectResponse] = []
 
         async def begin(over: trio.Event) -> None:
@@ -169,18 +193,19 @@ class ClientRelay:
             for _ in range(self._size):
                 over = trio.Event()
                 nursery.start_soon(begin, over)
-                with trio.move_on_after(BEGUN_S):
+                with trio.move_on_after(NEXT_SERVER_S):
                     await over.wait()
         if not begun:
             raise NobodyAnswers
-        return begun[0]
+        self.moved[session] = begun[0]
+        return begun[0].session_id
 
     async def _begin_session(self, timeout_ms: int) -> ConnectResponse:
-        greeting = ConnectRequest(0, 0, timeout_ms, 0, bytes(16), read_only=False)
-        async with await self._dialled(to_target=True) as server:
-            await server.send_all(encode_frame(jute.encode(greeting)))
+        handshake = ConnectRequest(0, 0, timeout_ms, 0, bytes(16), read_only=False)
+        async with await self._connect(to_target=True) as server:
+            await server.send_all(encode_frame(jute.encode(handshake)))
             response = jute.decode(ConnectResponse, await _frame(server))[0]
-            await server.send_all(encode_frame(_WANTS_TO_OWN))
+            await server.send_all(encode_frame(_MAKE_GLOBAL))
             error = (await _frame(server))[_ERROR]
             if int.from_bytes(error, signed=True) == EphemeralOnLocalSession.code:
                 raise NobodyAnswers
@@ -188,36 +213,36 @@ class ClientRelay:
 
     async def _join(self, client: trio.abc.Stream, cut: trio.CancelScope) -> None:
         length, look = await _exactly(client, 4), None
-        async with await self._dialled(to_target=self._leads_to_target) as server:
-            if int.from_bytes(length) > GREETING_BYTES_MAX:
+        async with await self._connect(to_target=self._leads_to_target) as server:
+            if int.from_bytes(length) > HANDSHAKE_BYTES_MAX:
                 await server.send_all(length)
             else:
-                greeting = await _exactly(client, int.from_bytes(length))
-                _, greeted = self._cuts[cut] = await self._greet(client, server, greeting)
+                handshake = await _exactly(client, int.from_bytes(length))
+                _, session = self._cuts[cut] = await self._handshake(client, server, handshake)
                 if not self._leads_to_target:
-                    look = partial(self._requests, greeted, FrameBuffer(REQUEST_BYTES_MAX))
+                    look = partial(self._requests, session, FrameBuffer(REQUEST_BYTES_MAX))
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._pass_on, server, client, None, nursery.cancel_scope)
-                await self._pass_on(client, server, look, nursery.cancel_scope)
+                nursery.start_soon(self._forward, server, client, None, nursery.cancel_scope)
+                await self._forward(client, server, look, nursery.cancel_scope)
 
-    async def _greet(
-        self, client: trio.abc.Stream, server: trio.abc.Stream, greeting: bytes
-    ) -> tuple[int, Greeted]:
+    async def _handshake(
+        self, client: trio.abc.Stream, server: trio.abc.Stream, handshake: bytes
+    ) -> tuple[int, OldSession]:
         """Forward the handshake, and return the client's session."""
-        request = jute.decode(ConnectRequest, greeting)[0]
+        request = jute.decode(ConnectRequest, handshake)[0]
         if self._leads_to_target:
             request = self._translated(request)
         # Ask for a server that has the whole copy. A lagging replica may have reached the zxid of
         # the client's last write in the old ensemble, and still lack that write.
         seen, began = max(request.last_zxid_seen, self._zxid), trio.current_time()
-        greeting = jute.encode(attrs.evolve(request, last_zxid_seen=seen))
+        handshake = jute.encode(attrs.evolve(request, last_zxid_seen=seen))
         # A client that knew all servers would wait this long for one. This client knows only us.
-        with trio.fail_after(max(GREETED_S_MIN, request.timeout_ms / 1000 / self._size)):
-            await server.send_all(encode_frame(greeting))
+        with trio.fail_after(max(HANDSHAKE_S_MIN, request.timeout_ms / 1000 / self._size)):
+            await server.send_all(encode_frame(handshake))
             answer = await _frame(server)
         response = jute.decode(ConnectResponse, answer)[0]
         await client.send_all(encode_frame(answer))
-        return response.session_id, Greeted(response.password, response.timeout_ms, began)
+        return response.session_id, OldSession(response.password, response.timeout_ms, began)
 
     def _translated(self, request: ConnectRequest) -> ConnectRequest:
         """Rewrite a handshake to resume the session that replaced an old one.
@@ -231,23 +256,23 @@ class ClientRelay:
         if known is None or known.password != request.password:
             return request
         moved = self.moved.get(request.session_id)
-        if moved is None:
-            return (
-                request
-                if known.is_over
-                else attrs.evolve(request, session_id=0, password=bytes(16))
-            )
-        return attrs.evolve(request, session_id=moved.session_id, password=moved.password)
+        if moved is not None:
+            return attrs.evolve(request, session_id=moved.session_id, password=moved.password)
+        return (
+            request
+            if known.has_expired
+            else attrs.evolve(request, session_id=0, password=bytes(16))
+        )
 
-    async def _dialled(self, *, to_target: bool) -> trio.abc.Stream:
+    async def _connect(self, *, to_target: bool) -> trio.abc.Stream:
         """Connect to the next server that accepts."""
         places = self._target if to_target else self._source
         for host, port in itertools.islice(places, self._size):
-            with suppress(OSError), trio.move_on_after(DIALLED_S):
+            with suppress(OSError), trio.move_on_after(CONNECT_S):
                 return await open_any(host, port)
         raise NobodyAnswers
 
-    async def _pass_on(
+    async def _forward(
         self,
         stream: trio.abc.Stream,
         other: trio.abc.Stream,
@@ -260,16 +285,16 @@ class ClientRelay:
                 await other.send_all(data if look is None else look(bytes(data)))
         over.cancel()
 
-    def _requests(self, greeted: Greeted, frames: FrameBuffer, data: bytes) -> bytes:
+    def _requests(self, session: OldSession, frames: FrameBuffer, data: bytes) -> bytes:
         """Filter the bytes that a client sends to the old ensemble."""
-        greeted.heard_at = trio.current_time()
+        session.heard_at = trio.current_time()
         return b"".join(map(self._request, frames.feed(data)))
 
     def _request(self, frame: bytes) -> bytes:
         """Note an ACL change, or redirect a read of /zookeeper/config."""
         opcode, body = frame[4:_BODY_AT], frame[_BODY_AT:]
         if opcode == _SET_ACL:
-            self.changed_acls.add(jute.decode(SetAclRequest, body)[0].path)
+            self._changed_acls.add(jute.decode(SetAclRequest, body)[0].path)
         elif opcode == _GET_DATA and body[:-1] == _MEMBERS:
             frame = frame[:_BODY_AT] + _EMPTY + body[-1:]
         return encode_frame(frame)
@@ -277,8 +302,8 @@ class ClientRelay:
 
 async def _frame(stream: trio.abc.Stream) -> bytes:
     length = int.from_bytes(await _exactly(stream, 4))
-    if length > GREETING_BYTES_MAX:
-        raise FrameError(f"a greeting of {length} bytes")
+    if length > HANDSHAKE_BYTES_MAX:
+        raise FrameError(f"a handshake of {length} bytes")
     return await _exactly(stream, length)
 
 
@@ -291,49 +316,3 @@ async def _exactly(stream: trio.abc.Stream, count: int) -> bytes:
             raise trio.BrokenResourceError
         parts += part
     return parts
-
-
-class RemoteRelay:
-    """The relay as seen from the copy's thread. A large copy must not delay the clients."""
-
-    def __init__(self, relay: ClientRelay, token: trio.lowlevel.TrioToken) -> None:
-        """`token` belongs to the relay's loop."""
-        self._relay = relay
-        self._token = token
-
-    @property
-    def sessions(self) -> dict[int, Greeted]:
-        """The sessions of the old ensemble that were connected there when the door was shut."""
-        return self._relay.sessions
-
-    def take_changed_acls(self) -> set[str]:
-        """Return the znodes whose ACLs were changed through there since the last call."""
-        changed, self._relay.changed_acls = self._relay.changed_acls, set()
-        return changed
-
-    async def own_sessions(self) -> set[int]:
-        """Return the sessions that came through there: see `ClientRelay.own_sessions`."""
-        return await self._ask(self._relay.own_sessions)
-
-    async def shut(self) -> None:
-        """Let nobody through: see `ClientRelay.shut`."""
-        await self._ask(self._relay.shut)
-
-    async def open(self, *, to_target: bool, zxid: int = 0) -> None:
-        """Let everybody through again: see `ClientRelay.open`."""
-        await self._ask(partial(self._relay.open, to_target=to_target, zxid=zxid))
-
-    def forget_moved(self) -> None:
-        """Nobody has another session: the new ensemble has not taken over."""
-        self._relay.moved.clear()
-
-    async def move(self, session: int) -> int:
-        """Begin the session that takes the place of one of the old ensemble; return its id."""
-        known = self._relay.sessions[session]
-        moved = await self._ask(self._relay.begin_session, known.timeout_ms)
-        self._relay.moved[session] = moved
-        return moved.session_id
-
-    async def _ask(self, function: Callable[..., Awaitable[T]], *arguments: object) -> T:
-        ask = partial(trio.from_thread.run, function, *arguments, trio_token=self._token)
-        return await trio.to_thread.run_sync(ask)

@@ -22,8 +22,9 @@ import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
 from coord.client.parallel import for_each
+from coord.difference import first_few
 from coord.migration.copy import Copy
-from coord.migration.relay import NobodyAnswers, RemoteRelay
+from coord.migration.relay import ClientRelay, NobodyAnswers
 
 QUOTAS: Final = "/zookeeper/quota"
 QUIET_S: Final = 0.2
@@ -52,8 +53,15 @@ class Bypassed(NotYet):
         """Its session if it owns ephemeral znodes; 0 if it writes."""
 
 
-class WaitOver(Exception):  # noqa: N818 - says what it is
-    """Ends the other tasks of a wait."""
+async def race(*tasks: Callable[[], Awaitable[object]]) -> None:
+    """Run tasks until the first one returns or raises."""
+
+    async def run(task: Callable[[], Awaitable[object]]) -> None:
+        await task()
+        scope.cancel()
+
+    with trio.CancelScope() as scope:
+        await for_each(run, tasks)
 
 
 class Switch:
@@ -64,41 +72,42 @@ class Switch:
         source: Client,
         target: Client,
         copy: Copy,
-        door: RemoteRelay,
+        relay: ClientRelay,
         say: Callable[[str], None],
     ) -> None:
         """`say` prints a line for the operator."""
         self._source = source
         self._target = target
         self._copy = copy
-        self._door = door
+        self._relay = relay
         self._say = say
         self._is_late = False
         """Whether the time limit has reopened the relay."""
 
     async def carry_out(self) -> float:
         """Switch, and return the seconds for which the relay was shut. Raises NotYet."""
-        copy, door = self._copy, self._door
-        door.take_changed_acls()
+        copy, relay = self._copy, self._relay
+        relay.take_changed_acls()
         await copy.look()
         if hidden := copy.hidden():
             raise NotYet(
-                f"{len(hidden)} znodes are not shown in full, as {hidden[0]}: be the super user of"
-                " the old ensemble"
+                f"{len(hidden)} znodes cannot be read in full, such as {hidden[0]}: be the super"
+                " user of the old ensemble"
             )
         if copy.fault:
             raise NotYet(copy.fault)
         await copy.come_close()
         began, self._is_late = trio.current_time(), False
-        await door.shut()
+        await relay.shut()
         try:
-            await self._take_over_in_time()
+            await race(self._take_over, self._open_in_time)
+            self._require_in_time()
         except Exception as error:
-            await door.open(to_target=False)
+            await relay.open(to_target=False)
             if isinstance(error, NotYet):
                 await self._undo()
             raise
-        await door.open(to_target=True, zxid=copy.target_zxid)
+        await relay.open(to_target=True, zxid=copy.target_zxid)
         return trio.current_time() - began
 
     async def watch_late_writes(self, tell: Callable[[str], Awaitable[None]]) -> None:
@@ -114,24 +123,21 @@ class Switch:
                     if late := paths - told:
                         told |= late
                         await tell(
-                            f"somebody still writes to the old ensemble: {_written(late)} after the"
+                            f"a client still writes to the old ensemble: {_written(late)} after the"
                             " switch, and the new ensemble lacks that"
                         )
                         await trio.sleep(LATE_PAUSE_S)
 
-        with suppress(ZooKeeperError, WaitOver):
-            await for_each(lambda task: task(), (watch, self._wait_until_stopped))
+        with suppress(ZooKeeperError):
+            await race(watch, self._wait_until_stopped)
 
     async def _wait_until_stopped(self) -> None:
         away_s = 0
         while away_s < STOPPED_S:
             await trio.sleep(1)
             away_s = 0 if self._source.state is State.CONNECTED else away_s + 1
-        raise WaitOver
 
-    async def _take_over_in_time(self) -> None:
-        with suppress(WaitOver):
-            await for_each(lambda task: task(), (self._take_over, self._open_in_time))
+    def _require_in_time(self) -> None:
         if self._is_late:
             raise NotYet("the new ensemble did not answer in time")
 
@@ -141,26 +147,22 @@ class Switch:
             await self._wait_until_quiet()
             await self._move_sessions()
         except NobodyAnswers:
-            raise NotYet(
-                "no server of the new ensemble begins sessions that may own znodes"
-            ) from None
+            raise NotYet("no server of the new ensemble opens global sessions") from None
         if self._copy.fault:
             raise NotYet(self._copy.fault)
         await self._move_quotas()
-        raise WaitOver
 
     async def _open_in_time(self) -> None:
         """Reopen the relay to the old ensemble before the sessions there expire."""
-        known, owners = self._door.sessions, self._copy.owners()
+        known, owners = self._relay.sessions, self._copy.owners()
         timeouts_s = [known[owner].timeout_ms / 1000 for owner in owners if owner in known]
         await trio.sleep(min([SHUT_S_MAX, *(timeout_s / 2 for timeout_s in timeouts_s)]))
         self._is_late = True
-        await self._door.open(to_target=False)
-        self._say("it takes too long: all go on with the old ensemble")
-        raise WaitOver
+        await self._relay.open(to_target=False)
+        self._say("the switch takes too long: all clients stay with the old ensemble")
 
     async def _undo(self) -> None:
-        self._door.forget_moved()
+        self._relay.moved.clear()
         await self._copy.disown()
         for name in await self._source.get_children(QUOTAS):
             with suppress(NoNode):
@@ -168,7 +170,7 @@ class Switch:
 
     async def _wait_until_quiet(self) -> None:
         copy = self._copy
-        await copy.catch_up(self._door.take_changed_acls())
+        await copy.catch_up(self._relay.take_changed_acls())
         changed: set[str] = set()
         for _ in range(LOOKS):
             copy.last_changed = []
@@ -179,23 +181,22 @@ class Switch:
                 return
             changed.update(copy.last_changed)
         raise Bypassed(
-            f"somebody still writes to the old ensemble past this address: {_written(changed)}"
+            f"a client still writes to the old ensemble past the relay: {_written(changed)}"
         )
 
     async def _move_sessions(self) -> None:
         """Open a new session for each owner of ephemeral znodes, and copy the znodes."""
-        owners, known = self._copy.owners(), self._door.sessions
+        owners, known = self._copy.owners(), self._relay.sessions
         for owner, path in owners.items():
             if owner not in known:
                 raise Bypassed(
-                    f"the session 0x{owner:x} owns {path}, and has not come through this address,"
-                    " or is not connected here now",
+                    f"the session 0x{owner:x} owns {path}, and is not connected through the relay",
                     owner,
                 )
         moved: dict[int, int] = {}
 
         async def move(owner: int) -> None:
-            moved[owner] = await self._door.move(owner)
+            moved[owner] = await self._relay.move(owner)
 
         await for_each(move, owners)
         await self._copy.adopt(moved)
@@ -214,5 +215,4 @@ class Switch:
 def _written(paths: set[str]) -> str:
     if not paths:
         return "no znode's data changed, so it opens sessions, sets ACLs, or its writes fail"
-    more = f" and {len(paths) - PATHS_NAMED} more" if len(paths) > PATHS_NAMED else ""
-    return f"it changed {', '.join(sorted(paths)[:PATHS_NAMED])}{more}"
+    return f"it changed {first_few(sorted(paths), PATHS_NAMED)}"

@@ -1,7 +1,7 @@
 """Converts ZooKeeper's state into a backup for `coord restore`."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from secrets import token_bytes
 from typing import Final
@@ -35,22 +35,20 @@ def converted(
     The folder `scratch` needs room for the state while the block runs. `algorithms` are the digest
     algorithms of the passwords in the ACLs.
     """
-    with scratch_folder(".import-", scratch) as folder:
-        store = TreeStore.create(folder / "tree")
-        try:
-            _put_all(store, znodes, algorithms)
-            backup = Backup.begin(store, znodes.time_ms)
-            assert backup is not None, "all was flushed"
-            yield releasing(store, backup, every=32)
-            backup.close()
-        finally:
-            store.close()
+    with (
+        scratch_folder(".import-", scratch) as folder,
+        closing(TreeStore.create(folder / "tree")) as store,
+    ):
+        _put_all(store, znodes, algorithms)
+        backup = Backup.begin(store, znodes.time_ms)
+        assert backup is not None, "all was flushed"
+        yield releasing(store, backup, every=32)
+        backup.close()
 
 
 def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> None:
     """Put ZooKeeper's state into an empty tree, as the first entry of a log."""
-    fades = znodes.has_ttl
-    settings = Settings(FORMAT_LEVEL, b"", token_bytes(16), super_digest=None, ttl_nodes=fades)
+    settings = Settings(FORMAT_LEVEL, b"", token_bytes(16), None, ttl_nodes=znodes.has_ttl)
     settings = settings.with_digest_algorithms(algorithms)
     configuration = Configuration(0, jute.encode(settings), "majority", ()).encode()
     tree, point = DataTree(store), LogPosition(1, 0, 0)

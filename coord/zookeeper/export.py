@@ -40,11 +40,8 @@ def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeSt
             target.finish(reading.checkpoint)
         finally:
             target.abort()
-        store = TreeStore.open(path)
-        try:
+        with closing(TreeStore.open(path)) as store:
             yield store
-        finally:
-            store.close()
 
 
 class SnapshotFile:
@@ -61,9 +58,7 @@ class SnapshotFile:
         """Write all znodes; return how many."""
         acls, total = self._write_acls(store), DataTree(store).node_count
         count = 0
-        for path in releasing(store, _paths(store), _TOLD_EVERY):
-            stored = store.get(path)
-            assert stored is not None, "its parent names it"
+        for path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
             self._write(_buffer(b"" if path == ROOT else path) + _stored(path, stored, acls))
             self.longest = max(self.longest, znode.data_length_of(stored))
             count += 1
@@ -76,9 +71,7 @@ class SnapshotFile:
     def _write_acls(self, store: TreeStore) -> dict[bytes, int]:
         """Write each ACL once; return their numbers."""
         found = {READ_ACL: 1}
-        for path in releasing(store, _paths(store), _TOLD_EVERY):
-            stored = store.get(path)
-            assert stored is not None, "its parent names it"
+        for _path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
             found.setdefault(znode.acl_of(stored), len(found) + 1)
         self._write(len(found).to_bytes(4))
         for acl, number in found.items():
@@ -90,7 +83,7 @@ class SnapshotFile:
         self._file.write(data)
 
 
-def _paths(store: TreeStore) -> Iterator[bytes]:
+def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:
     """Yield all znodes except ephemeral ones, parents first."""
     waiting = [iter([ROOT])]
     while waiting:
@@ -100,7 +93,7 @@ def _paths(store: TreeStore) -> Iterator[bytes]:
         stored = store.get(path)
         assert stored is not None, "its parent names it"
         if stored[KIND_AT] != NodeKind.EPHEMERAL:
-            yield path
+            yield path, stored
             if znode.children_of(stored):
                 waiting.append(_children(store, path))
 

@@ -37,7 +37,7 @@ def require_files(folder: Path, logs: Path) -> None:
     found = _numbered(logs, _LOG)
     if not found:
         raise MissingFiles(
-            f"{folder} holds no data of ZooKeeper: name the dataDir of the server's zoo.cfg, which"
+            f"{folder} holds no ZooKeeper data: name the dataDir of the server's zoo.cfg, which"
             f" has files such as {VERSION}/snapshot.0"
         )
     first = found[0][0]
@@ -63,7 +63,7 @@ def newest_snapshot(tree: ZnodeTree, folder: Path, advance: Advance) -> list[str
         try:
             read_snapshot(tree, path, zxid, advance)
         except DamagedFile as error:
-            damaged.append(f"{error}; an older one is taken")
+            damaged.append(f"{error}; an older one is used")
         else:
             return damaged
     if damaged:

@@ -101,7 +101,7 @@ def read_snapshot(
             blocks = _blocks_in(file, path.suffix)
             stream = _SnapshotStream(blocks)
             if stream.take(len(MAGIC)) != MAGIC:
-                raise DamagedFile(f"{path} is no snapshot of ZooKeeper")
+                raise DamagedFile(f"{path} is not a ZooKeeper snapshot")
             _read_beginning(tree, stream)
             _read_znodes(tree, stream, lambda: advance(file.tell(), status.st_size))
             is_right = stream.checksum == stream.number(8)

@@ -147,7 +147,7 @@ def transactions_in(path: Path) -> Iterator[LoggedTransaction]:
         if not head.strip(b"\0"):
             return  # the server crashed before it wrote anything
         if not head.startswith(MAGIC):
-            raise DamagedFile(f"{path} is no log of ZooKeeper")
+            raise DamagedFile(f"{path} is not a ZooKeeper log")
         while data := _next(file, path):
             try:
                 header, at = jute.decode(Header, data)

@@ -187,8 +187,8 @@ class ZnodeTree:
             case OpCode.CREATE_CONTAINER:
                 self._create(header, jute.decode(CreateContainer, body)[0], CONTAINER_OWNER)
             case OpCode.CREATE_TTL:
-                fading, _ = jute.decode(CreateTtl, body)
-                self._create(header, fading, TTL_OWNER | fading.ttl_ms)
+                with_ttl, _ = jute.decode(CreateTtl, body)
+                self._create(header, with_ttl, TTL_OWNER | with_ttl.ttl_ms)
             case OpCode.DELETE | OpCode.DELETE_CONTAINER:
                 self._delete(jute.decode(Delete, body)[0].path, header.zxid)
             case OpCode.SET_DATA | OpCode.RECONFIG:
@@ -249,8 +249,7 @@ class ZnodeTree:
         )
 
     def _close(self, header: Header, body: bytes) -> None:
-        """Close a session. Delete the paths in the transaction too: the snapshot may lack an
-        owner."""
+        """Close a session. The transaction may name znodes whose owner the snapshot lacks."""
         try:
             named = jute.decode(CloseSession, body)[0].paths
         except jute.DecodeError:

@@ -16,7 +16,7 @@ import attrs
 import pytest
 import trio
 
-from coord.cli.shell.bar import ProgressBar
+from coord.cli.shell.output import ProgressBar
 from coord.cli.shell.walks import all_paths
 from coord.client import blocking, connect
 from tests.ensemble.commands import run as run_command

@@ -11,7 +11,7 @@ from trio.testing import memory_stream_pair
 
 from coord.cli.migrate import Migration
 from coord.client import ClientConfig, QuotaExceeded
-from coord.migration.relay import ClientRelay, Greeted, NobodyAnswers
+from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.migration.switch import NotYet, Switch
 from coord.wire.address import Address
 from coord.wire.records import ConnectRequest
@@ -25,7 +25,8 @@ class NotingDoor:
     """Notes where it leads, and from when on."""
 
     told: list[tuple[float, str]] = attrs.field(factory=list)
-    sessions = {OWNER: Greeted(b"", 10_000, 0), 8: Greeted(b"", 4000, 0)}
+    moved: dict[int, object] = attrs.Factory(lambda: {OWNER: object()})
+    sessions = {OWNER: OldSession(b"", 10_000, 0), 8: OldSession(b"", 4000, 0)}
 
     def note(self, what: str) -> None:
         self.told.append((trio.current_time(), what))
@@ -38,9 +39,6 @@ class NotingDoor:
 
     async def open(self, *, to_target: bool) -> None:
         self.note("new" if to_target else "old")
-
-    def forget_moved(self) -> None:
-        self.note("forgotten")
 
 
 @attrs.define
@@ -84,15 +82,18 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_new_one_does_not_ans
     relay: Any = door
     with pytest.raises(NotYet, match="did not answer in time"):
         await Switch(old, old, copy, relay, said.append).carry_out()
-    assert said == ["it takes too long: all go on with the old ensemble"]
+    assert said == ["the switch takes too long: all clients stay with the old ensemble"]
     told = [(round(at_s - began), what) for at_s, what in door.told]
-    assert told == [(0, "shut"), (5, "old"), (60, "old"), (60, "forgotten")]
+    assert told == [(0, "shut"), (5, "old"), (60, "old")]
+    assert door.moved == {}
 
 
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):
     """Else one that hangs would keep the next switch out for ever."""
     with trio.fail_after(6), socket.create_server(("127.1", 0)) as it, pytest.raises(NobodyAnswers):
-        await ClientRelay([], [it.getsockname()]).begin_session(10_000)
+        relay = ClientRelay([], [it.getsockname()])
+        relay.sessions[OWNER] = OldSession(b"", 10_000, 0)
+        await relay.move(OWNER)
 
 
 async def test_that_no_server_takes_a_client_is_known_to_who_tells_how_far_it_is():
@@ -106,7 +107,7 @@ async def test_that_no_server_takes_a_client_is_known_to_who_tells_how_far_it_is
 async def test_who_was_silent_until_its_session_ended_is_told_so(autojump_clock):
     """With a new one instead, it would believe that it still holds its locks."""
     relay = ClientRelay([], [])  # the old ensemble may be stopped
-    relay.sessions[OWNER] = Greeted(b"", 4000, heard_at=trio.current_time())
+    relay.sessions[OWNER] = OldSession(b"", 4000, heard_at=trio.current_time())
     back = ConnectRequest(0, 0, 4000, OWNER, b"")
     await trio.sleep(3.9)
     assert relay._translated(back).session_id == 0
@@ -118,7 +119,7 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, 
     """As by a full disk of the new one: this is the only address that they have."""
 
     class FailingMigration(Migration):
-        async def _move(self, door):
+        async def _move(self):
             self._copy = StuckCopy(0)
             raise QuotaExceeded
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from coord import jute
 from coord.cli import following
 from coord.cli.backup import backup
-from coord.cli.following import Following, Habits
+from coord.cli.following import Following, FollowOptions
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogEntry, LogPosition
 from coord.operations import ensemble
@@ -238,7 +238,9 @@ async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_pa
     guarded.run("auth digest super:test")
     archive = ArchiveWriter(tmp_path / "kept")
     with trio.move_on_after(100):
-        await Following(NearClient(guarded), archive, Habits(every_s=60, keep=7, hook=None)).run()
+        await Following(
+            NearClient(guarded), archive, FollowOptions(every_s=60, keep=7, hook=None)
+        ).run()
     archive.close()
     assert len(backups_in(archive.folder)) == 2
 
@@ -266,7 +268,9 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
             return await super().read(kind, request)
 
     with trio.move_on_after(10):
-        await Following(SlowClient(guarded), archive, Habits(every_s=60, keep=3, hook=None)).run()
+        await Following(
+            SlowClient(guarded), archive, FollowOptions(every_s=60, keep=3, hook=None)
+        ).run()
     archive.close()
     first, *between, last = (backup.number for backup in backups_in(archive.folder))
     assert (last - first, len(between)) == (8, ensembles - 1)
@@ -283,7 +287,7 @@ class Mending:
     async def following(self):
         with closing(ArchiveWriter(self.folder)) as archive:
             async with trio.open_nursery() as nursery:
-                habits = Habits(every_s=1e9, keep=7, hook=None)
+                habits = FollowOptions(every_s=1e9, keep=7, hook=None)
                 nursery.start_soon(Following(FlushingClient(self.replica), archive, habits).run)
                 await self.until(lambda: archive.newest)
                 yield archive

@@ -4,26 +4,22 @@ from pathlib import Path
 
 import click
 
+from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, json_option
 from coord.cli.servers import hosts_option
 from coord.lazy import lasting_imports
 
 
-@click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
+@click.command(context_settings=BEFORE_COMMAND)
 @hosts_option
-@click.option("--json", "as_json", is_flag=True, help="Write one JSON value for each result.")
+@json_option(help="Print one JSON value per result, event or error.")
 @click.option(
     "--history",
-    type=click.Path(path_type=Path),
+    type=PATH,
     show_default="coord/shell_history in XDG_STATE_HOME",
-    help="Where the prompt keeps its lines.",
+    help="The file for the prompt's history.",
 )
-@click.argument("command", nargs=-1, type=click.UNPROCESSED)
-def shell(
-    hosts: str,
-    as_json: bool,  # noqa: FBT001 - click's way
-    history: Path | None,
-    command: tuple[str, ...],
-) -> None:
+@command_argument()
+def shell(*, hosts: str, as_json: bool, history: Path | None, command: tuple[str, ...]) -> None:
     """Run one zkCli.sh COMMAND. Without COMMAND, open a prompt or read a script on standard input.
 
     `coord shell -- help` lists the commands. With -w or addWatch, a single COMMAND keeps running

@@ -2,12 +2,12 @@
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
-from coord.cli.shell.syntax import Arguments, UsageError, whole
+from coord.cli.shell.syntax import Arguments, UsageError, command, whole
 from coord.cli.znode import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, Id, NodeExists, NoNode, Permission
 from coord.client.typed import from_json
@@ -19,16 +19,19 @@ BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""
 
 
+@command(
+    "create [-s] [-e] [-c] [-t TTL] [-p] [--json] [--dry-run] PATH [DATA] [ACL]",
+    "s e c t: p -json -dry-run",
+    words=(1, 3),
+)
 async def create(shell: Shell, given: Arguments) -> None:
     """Create a znode: -s sequential, -e ephemeral, -c container, -t in ms or as 30s, -p parents."""
     path, data, acl = (*given.words, "", "")[:3]
     flags = given.flags
     if "c" in flags and flags & {"e", "s"}:
-        raise UsageError("a container is neither ephemeral nor sequential: -c goes without -s, -e")
+        raise UsageError("a container cannot be sequential or ephemeral: use -c without -s and -e")
     if "t" in given.values and flags & {"c", "e"}:
-        raise UsageError(
-            "what has a ttl is neither ephemeral nor a container: -t goes without both"
-        )
+        raise UsageError("a TTL znode cannot be ephemeral or a container: use -t without -e and -c")
     ttl = seconds_of(given.values["t"], "ms") if "t" in given.values else None
     content, acls = _checked(data.encode(), given), parse_acl(acl) if acl else None
     zk = await shell.zk()
@@ -58,7 +61,7 @@ def _checked(data: bytes, given: Arguments) -> bytes:
         try:
             from_json(data)
         except (ValueError, RecursionError) as error:
-            raise UsageError(f"the data is no JSON: {error}") from None
+            raise UsageError(f"the data is not JSON: {error}") from None
     return data
 
 
@@ -67,23 +70,20 @@ def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes
     shell.output.show({"path": path, "dry_run": True, "difference": lines}, lines)
 
 
+@command("get [-s] [-w] [-b|-x] PATH", "s w b x")
 async def get(shell: Shell, given: Arguments) -> None:
     """Show the data: -b as base64, -x as a hex dump, -s with the Stat; -w awaits a change."""
     path = given.words[0]
     zk = await shell.zk()
-    if "w" in given.flags:
-        found = await shell.watches.read(zk, path)
-        if found is None:
-            raise NoNode(path)
-    else:
-        found = await zk.get(path)
-    value = {"path": path, **data_record(found.data), "stat": stat_record(found.stat)}
+    found = await (shell.watches.read(zk, path) if "w" in given.flags else zk.get(path))
+    if found is None:
+        raise NoNode(path)
     text: list[str | bytes] = [found.data]
     if "b" in given.flags:
         text = [b64encode(found.data)]
     elif "x" in given.flags:
         text = [*dump(found.data)]
-    shell.output.show(value, [*text, *(stat_text(found.stat) if "s" in given.flags else ())])
+    shell.output.show_with_stat({"path": path, **data_record(found.data)}, text, found.stat, given)
 
 
 def dump(data: bytes) -> Iterator[str]:
@@ -94,6 +94,11 @@ def dump(data: bytes) -> Iterator[str]:
         yield f"{at:08x}  {row.hex(' '):47}  {text}"
 
 
+@command(
+    "set [-s] [-b] [-v|--if-version VERSION] [--json] [--dry-run] PATH DATA [VERSION]",
+    "s b v: -if-version: -json -dry-run",
+    words=(2, 3),
+)
 async def set_data(shell: Shell, given: Arguments) -> None:
     """Replace the data, if at VERSION. With -b, DATA is base64; with --json it must be JSON."""
     path, data = given.words[:2]
@@ -105,7 +110,7 @@ async def set_data(shell: Shell, given: Arguments) -> None:
         try:
             content = b64decode(content, validate=True)
         except ValueError:
-            raise UsageError(f"{data[:40]} is no base64") from None
+            raise UsageError(f"{data[:40]} is not base64") from None
     content, zk = _checked(content, given), await shell.zk()
     if "-dry-run" in given.flags:
         found = await zk.get(path)
@@ -113,12 +118,10 @@ async def set_data(shell: Shell, given: Arguments) -> None:
             raise BadVersion(path)
         _show_difference(shell, path, found.data, content)
         return
-    stat = await zk.set(path, content, version)
-    shell.output.show(
-        {"path": path, "stat": stat_record(stat)}, stat_text(stat) if "s" in given.flags else ()
-    )
+    shell.output.show_with_stat({"path": path}, [], await zk.set(path, content, version), given)
 
 
+@command("stat [-w] PATH", "w")
 async def stat(shell: Shell, given: Arguments) -> None:
     """Show the Stat; -w awaits a change, or the znode's creation."""
     path = given.words[0]
@@ -133,6 +136,7 @@ async def stat(shell: Shell, given: Arguments) -> None:
     shell.output.show({"path": path, "stat": stat_record(found)}, stat_text(found))
 
 
+@command("ls [-s] [-w] [-R] [PATH]", "s w R", words=(0, 1))
 async def ls(shell: Shell, given: Arguments) -> None:
     """List the children, with -R all descendants; -s adds the Stat, -w awaits a change."""
     path = given.words[0] if given.words else "/"
@@ -141,21 +145,18 @@ async def ls(shell: Shell, given: Arguments) -> None:
         await _list_all(shell, path)
         return
     if "w" in given.flags:
-        watched = await shell.watches.read_children(zk, path)
-        if watched is None:
-            raise NoNode(path)
-        names = watched
+        names = await shell.watches.read_children(zk, path)
     else:
         names = sorted(await zk.get_children(path))
+    if names is None:
+        raise NoNode(path)
     if "s" not in given.flags:
         shell.output.show(names, names)
         return
     found = await zk.exists(path)
     if found is None:
         raise NoNode(path)
-    shell.output.show(
-        {"path": path, "children": names, "stat": stat_record(found)}, [*names, *stat_text(found)]
-    )
+    shell.output.show_with_stat({"path": path, "children": names}, names, found, given)
 
 
 async def _list_all(shell: Shell, root: str) -> None:
@@ -167,6 +168,7 @@ async def _list_all(shell: Shell, root: str) -> None:
         await walks.walk(zk, root, output.bar, lambda paths: output.show(None, paths))
 
 
+@command("delete [-v VERSION] [-r] PATH [VERSION]", "v: r", words=(1, 2))
 async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r its descendants too."""
     version = given.number("v", -1)
@@ -180,6 +182,7 @@ async def delete(shell: Shell, given: Arguments) -> None:
     shell.output.show({"deleted": given.words[0]}, [])
 
 
+@command("deleteall PATH [-b BATCH]", "b:")
 async def delete_all(shell: Shell, given: Arguments) -> None:
     """Delete a znode and its descendants, BATCH per transaction."""
     root = given.words[0]
@@ -191,12 +194,14 @@ async def delete_all(shell: Shell, given: Arguments) -> None:
     shell.output.show({"deleted": root}, [])
 
 
+@command("getAllChildrenNumber PATH")
 async def get_all_children_number(shell: Shell, given: Arguments) -> None:
     """Count the descendants of PATH."""
     count = await (await shell.zk()).get_all_children_number(given.words[0])
     shell.output.show(count, [str(count)])
 
 
+@command("getEphemerals [PATH]", words=(0, 1))
 async def get_ephemerals(shell: Shell, given: Arguments) -> None:
     """List the ephemeral znodes of this session."""
     prefix = given.words[0] if given.words else "/"
@@ -204,12 +209,14 @@ async def get_ephemerals(shell: Shell, given: Arguments) -> None:
     shell.output.show(paths, paths)
 
 
+@command("sync [PATH]", words=(0, 1))
 async def sync(shell: Shell, given: Arguments) -> None:
     """Wait until the server has applied all earlier writes."""
     path = await (await shell.zk()).sync(given.words[0] if given.words else "/")
     shell.output.show({"synced": path}, ["Sync is OK"])
 
 
+@command("watch PATH")
 async def watch(shell: Shell, given: Arguments) -> None:
     """Show the data now and after each change."""
     path = given.words[0]
@@ -245,20 +252,17 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
     return tuple(entries)
 
 
-def acl_text(acl: Acl) -> str:
-    """Return an entry as `parse_acl` reads it."""
-    return f"{acl.id.scheme}:{acl.id.id}:{_letters(acl)}"
-
-
+@command("getAcl [-s] PATH", "s")
 async def get_acl(shell: Shell, given: Arguments) -> None:
     """Show the ACL; -s adds the Stat."""
     path = given.words[0]
     acl, stat = await (await shell.zk()).get_acls(path)
-    value: dict[str, Any] = {"path": path, "acl": _records(acl), "stat": stat_record(stat)}
-    lines = [acl_text(each) for each in acl]
-    shell.output.show(value, [*lines, *(stat_text(stat) if "s" in given.flags else ())])
+    rows = [(each.id.scheme or "", each.id.id or "", _letters(each)) for each in acl]
+    records = [dict(zip(("scheme", "id", "permissions"), row, strict=True)) for row in rows]
+    shell.output.show_with_stat({"path": path, "acl": records}, [*map(":".join, rows)], stat, given)
 
 
+@command("setAcl [-s] [-v VERSION] [-R] PATH ACL", "s v: R", words=(2, 2))
 async def set_acl(shell: Shell, given: Arguments) -> None:
     """Replace the ACL (scheme:id:cdrwa,…), with -R of all descendants too."""
     path, text = given.words
@@ -268,11 +272,10 @@ async def set_acl(shell: Shell, given: Arguments) -> None:
         paths = await walks.set_all_acls(zk, path, acl, version, shell.output.bar)
         shell.output.show({"paths": paths}, [])
         return
-    stat = await zk.set_acls(path, acl, version)
-    lines = stat_text(stat) if "s" in given.flags else ()
-    shell.output.show({"path": path, "stat": stat_record(stat)}, lines)
+    shell.output.show_with_stat({"path": path}, [], await zk.set_acls(path, acl, version), given)
 
 
+@command("addauth SCHEME CREDENTIAL", words=(1, 2))
 async def add_auth(shell: Shell, given: Arguments) -> None:
     """Add an identity to the session: digest USER:PASSWORD."""
     scheme, credential = (*given.words, "")[:2]
@@ -280,18 +283,12 @@ async def add_auth(shell: Shell, given: Arguments) -> None:
     shell.output.show({"added": scheme}, [])
 
 
+@command("whoami", words=(0, 0))
 async def who_am_i(shell: Shell, _given: Arguments) -> None:
     """List the session's identities."""
     found = await (await shell.zk()).who_am_i()
     lines = ["Auth scheme: User", *(f"{scheme}: {name}" for scheme, name in found)]
     shell.output.show([{"scheme": scheme, "user": name} for scheme, name in found], lines)
-
-
-def _records(acl: Sequence[Acl]) -> list[dict[str, str]]:
-    return [
-        {"scheme": each.id.scheme or "", "id": each.id.id or "", "permissions": _letters(each)}
-        for each in acl
-    ]
 
 
 def _letters(acl: Acl) -> str:

@@ -1,24 +1,73 @@
 """The shell's output: text for people, or one JSON value per line for programs."""
 
 import json
+import os
 import sys
-from collections.abc import Sequence
-from typing import Any, Protocol
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final
 
 import click
+import trio
 
-from coord.cli.shell.bar import ProgressBar
-from coord.cli.znode import for_terminal
+from coord.cli.shell.syntax import Arguments
+from coord.cli.znode import for_terminal, print_line, stat_record, stat_text
+from coord.client import Stat
+
+if TYPE_CHECKING:
+    from prompt_toolkit.patch_stdout import StdoutProxy
+
+REDRAW_S: Final = 0.1
+"""The pause before each drawing, including the first: a quick command shows no bar."""
+WIDTH: Final = 30
+ERASE: Final = "\r\x1b[K"
 
 
-class Aside(Protocol):
-    """Somewhere to write, as a text file."""
+class ProgressBar:
+    """One line on standard error, if all output goes to a terminal. Other output erases it."""
 
-    def write(self, text: str, /) -> int:
-        """Take a text."""
+    def __init__(self, *, is_wanted: bool) -> None:
+        is_terminal = all(file is not None and file.isatty() for file in (sys.stdout, sys.stderr))
+        self.is_shown = is_wanted and is_terminal and os.environ.get("TERM") != "dumb"
+        self._is_drawn = False
 
-    def flush(self) -> None:
-        """Write what was taken."""
+    @contextmanager
+    def counting(self, doing: str, total: int) -> Iterator[Callable[[int], None]]:
+        """Show the bar during the block, which reports how many more znodes are done."""
+        began = drawn_at = trio.current_time()
+        done = 0
+
+        def advance(count: int) -> None:
+            nonlocal done, drawn_at
+            done += count
+            now = trio.current_time()
+            if self.is_shown and now - (drawn_at if self._is_drawn else began) >= REDRAW_S:
+                self._draw(doing, done, max(done, total, 1))
+                drawn_at = now
+
+        try:
+            yield advance
+        finally:
+            self.erase()
+
+    def erase(self) -> None:
+        """Clear the line for other output; the next advance draws the bar again."""
+        if self._is_drawn:
+            self._is_drawn = False
+            _write_bar(ERASE)
+
+    def _draw(self, doing: str, done: int, total: int) -> None:
+        line = f"{doing} {done:,}/{total:,} [{'#' * (WIDTH * done // total):{WIDTH}}]"
+        with suppress(OSError):
+            columns = os.get_terminal_size(sys.stderr.fileno()).columns or 80
+            line = line[: columns - 3]  # a line that wraps, even by a ^C, cannot be erased
+        self._is_drawn = True
+        _write_bar(ERASE + line)
+
+
+def _write_bar(text: str) -> None:
+    with suppress(OSError):  # a closed terminal is no reason to stop halfway
+        print(text, end="", file=sys.stderr, flush=True)
 
 
 class Output:
@@ -31,7 +80,7 @@ class Output:
     def __init__(self, *, as_json: bool, colours: bool) -> None:
         self.as_json = as_json
         self.colours = colours
-        self.aside: Aside | None = None
+        self.aside: StdoutProxy | None = None
         """Where events go while a prompt is shown."""
         self.bar = ProgressBar(is_wanted=not as_json)
 
@@ -44,6 +93,13 @@ class Output:
             self._write(for_terminal(b"\n".join(lines)))
         elif self.as_json and value is not None:
             self._write(json.dumps(value).encode())
+
+    def show_with_stat(
+        self, value: dict[str, Any], text: Sequence[str | bytes], stat: Stat, given: Arguments
+    ) -> None:
+        """Write a result with a Stat, which the text includes only with the option -s."""
+        lines = [*text, *(stat_text(stat) if "s" in given.flags else ())]
+        self.show({**value, "stat": stat_record(stat)}, lines)
 
     def event(self, kind: str, path: str, **more: Any) -> None:
         """Write an event of a watch."""
@@ -73,6 +129,4 @@ class Output:
 
     def _write(self, line: bytes) -> None:
         self.bar.erase()
-        sys.stdout.flush()
-        sys.stdout.buffer.write(line + b"\n")
-        sys.stdout.buffer.flush()
+        print_line(line)

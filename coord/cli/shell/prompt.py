@@ -92,16 +92,16 @@ class LiveTree:
 
     async def fetch(self, parent: str) -> list[str]:
         """Return the children's names, or none if that takes too long or there are too many."""
-        zk = self._connection.client_nowait()
+        zk = self._connection.client_nowait
         if zk is None:
             return []
-        with trio.move_on_after(COMPLETED_WITHIN_S):
-            try:
-                stat = await zk.exists(parent)
-                if stat is not None and stat.num_children <= CHILDREN_MAX:
-                    return sorted(await zk.get_children(parent))
-            except (ZooKeeperError, ClientClosed, ValueError):
-                return []
+        with (
+            trio.move_on_after(COMPLETED_WITHIN_S),
+            suppress(ZooKeeperError, ClientClosed, ValueError),
+        ):
+            stat = await zk.exists(parent)
+            if stat is not None and stat.num_children <= CHILDREN_MAX:
+                return sorted(await zk.get_children(parent))
         return []
 
 

@@ -10,66 +10,39 @@ import re
 from contextlib import suppress
 from typing import Final
 
-import attrs
-
-from coord.cli.shell.bar import ProgressBar
+from coord.cli.shell.output import ProgressBar
 from coord.cli.shell.shell import Shell
-from coord.cli.shell.syntax import Arguments, UsageError, whole
+from coord.cli.shell.syntax import Arguments, UsageError, command, whole
 from coord.cli.shell.walks import all_paths
 from coord.client import Client, NodeExists, NoNode, NotEmpty
-from coord.frozen import frozen
 
 ROOT: Final = "/zookeeper/quota"
 LIMITS: Final = "zookeeper_limits"
 USED: Final = "zookeeper_stats"
-FIELDS: Final = {"n": "count", "b": "size", "N": "count_hard", "B": "size_hard"}
-"""Option -> what it limits."""
+FIELDS: Final = {"n": "count", "b": "bytes", "N": "countHardLimit", "B": "byteHardLimit"}
+NO_LIMITS: Final = dict.fromkeys(FIELDS.values(), -1)
 
 
-@frozen
-class Quota:
-    """Limits, or what is used."""
-
-    count: int = -1
-    """Number of znodes, the top one among them; -1: no limit. Going over is logged."""
-    size: int = -1
-    """Bytes of data; -1: no limit. Going over is logged."""
-    count_hard: int = -1
-    """The same as `count`, where going over is refused."""
-    size_hard: int = -1
-    """The same as `size`, where going over is refused."""
-
-    @classmethod
-    def read(cls, data: bytes) -> "Quota":
-        """Return what a znode holds; a missing limit is none."""
-        found = {name: int(text) for name, text in re.findall(r"(\w+)=(-?\d+)", data.decode())}
-        return cls(
-            found.get("count", -1),
-            found.get("bytes", -1),
-            found.get("countHardLimit", -1),
-            found.get("byteHardLimit", -1),
-        )
-
-    def record(self) -> dict[str, int]:
-        """Return it for JSON, under the names of the znode's text."""
-        return {
-            "count": self.count,
-            "bytes": self.size,
-            "countHardLimit": self.count_hard,
-            "byteHardLimit": self.size_hard,
-        }
-
-    def __str__(self) -> str:
-        text = f"count={self.count},bytes={self.size}"
-        hard = f"=;byteHardLimit={self.size_hard};countHardLimit={self.count_hard}"
-        return text if self.size_hard == self.count_hard == -1 else text + hard
+async def _read(zk: Client, path: str) -> dict[str, int]:
+    found = dict(re.findall(r"(\w+)=(-?\d+)", (await zk.get(path)).data.decode()))
+    return {name: int(found.get(name, -1)) for name in NO_LIMITS}
 
 
+def _text(quota: dict[str, int]) -> str:
+    soft = "count={count},bytes={bytes}"
+    hard = "=;byteHardLimit={byteHardLimit};countHardLimit={countHardLimit}"
+    has_hard = (quota["byteHardLimit"], quota["countHardLimit"]) != (-1, -1)
+    return (soft + hard if has_hard else soft).format(**quota)
+
+
+@command("setquota -n|-b|-N|-B LIMIT PATH", "n: b: N: B:")
 async def set_quota(shell: Shell, given: Arguments) -> None:
     """Limit a subtree's znodes (-n) or bytes (-b); -N and -B refuse writes over the limit."""
-    option, text = _only(given)
+    if len(given.values) != 1:
+        raise UsageError("write: setquota -n|-b|-N|-B VALUE PATH")
+    ((option, text),) = given.values.items()
     path = given.words[0]
-    limit = whole(text, "a limit")
+    limit = {FIELDS[option]: whole(text, "a limit")}
     zk = await shell.zk()
     if path == ROOT or path.startswith(f"{ROOT}/") or path == "/":
         raise UsageError(f"{path} cannot have a quota")
@@ -79,16 +52,16 @@ async def set_quota(shell: Shell, given: Arguments) -> None:
     await zk.ensure_path(ROOT + path)
     name = f"{ROOT}{path}/{LIMITS}"
     try:
-        quota = attrs.evolve(Quota(), **{FIELDS[option]: limit})
-        await zk.create(name, str(quota).encode())
-        await zk.create(f"{ROOT}{path}/{USED}", str(Quota(0, 0)).encode())
+        quota = NO_LIMITS | limit
+        await zk.create(name, _text(quota).encode())
+        await zk.create(f"{ROOT}{path}/{USED}", b"count=0,bytes=0")
     except NodeExists:
-        old = Quota.read((await zk.get(name)).data)
-        quota = attrs.evolve(old, **{FIELDS[option]: limit})
-        await zk.set(name, str(quota).encode())
-    shell.output.show({"path": path, "quota": quota.record()}, [])
+        quota = await _read(zk, name) | limit
+        await zk.set(name, _text(quota).encode())
+    shell.output.show({"path": path, "quota": quota}, [])
 
 
+@command("listquota PATH")
 async def list_quota(shell: Shell, given: Arguments) -> None:
     """Show a quota's limits and usage."""
     path = given.words[0]
@@ -96,19 +69,16 @@ async def list_quota(shell: Shell, given: Arguments) -> None:
     if await zk.exists(path) is None:
         raise NoNode(path)
     try:
-        limits = Quota.read((await zk.get(f"{ROOT}{path}/{LIMITS}")).data)
-        used = Quota.read((await zk.get(f"{ROOT}{path}/{USED}")).data)
+        limits, used = [await _read(zk, f"{ROOT}{path}/{name}") for name in (LIMITS, USED)]
     except NoNode:
-        shell.output.show(
-            {"path": path, "quota": None, "used": None}, [f"quota for {path} does not exist."]
-        )
+        lines = [f"quota for {path} does not exist."]
+        shell.output.show({"path": path, "quota": None, "used": None}, lines)
         return
-    shell.output.show(
-        {"path": path, "quota": limits.record(), "used": used.record()},
-        [f"Output quota for {path} {limits}", f"Output stat for {path} {used}"],
-    )
+    lines = [f"Output quota for {path} {_text(limits)}", f"Output stat for {path} {_text(used)}"]
+    shell.output.show({"path": path, "quota": limits, "used": used}, lines)
 
 
+@command("delquota [-n|-b|-N|-B] PATH", "n b N B")
 async def delete_quota(shell: Shell, given: Arguments) -> None:
     """Remove one limit, or the whole quota."""
     path = given.words[0]
@@ -117,9 +87,8 @@ async def delete_quota(shell: Shell, given: Arguments) -> None:
     if await zk.exists(name) is None:
         raise UsageError(f"quota for {path} does not exist")
     if given.flags:
-        old = Quota.read((await zk.get(name)).data)
-        new = attrs.evolve(old, **{FIELDS[each]: -1 for each in sorted(given.flags)})
-        await zk.set(name, str(new).encode())
+        quota = await _read(zk, name) | {FIELDS[each]: -1 for each in given.flags}
+        await zk.set(name, _text(quota).encode())
     else:
         await zk.delete(name)
         with suppress(NoNode):
@@ -149,9 +118,3 @@ async def _check_neighbours(zk: Client, path: str, bar: ProgressBar) -> None:
             owner, _slash, name = each.rpartition("/")
             if name == LIMITS and owner != ROOT + path:
                 raise UsageError(f"{path} has a child {owner[len(ROOT) :]} which has a quota")
-
-
-def _only(given: Arguments) -> tuple[str, str]:
-    if len(given.values) != 1:
-        raise UsageError("write: setquota -n|-b|-N|-B VALUE PATH")
-    return next(iter(given.values.items()))

@@ -4,6 +4,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NoReturn
 
@@ -20,16 +21,12 @@ def run_shell(
     hosts: str, history: Path | None, command: Sequence[str], *, as_json: bool
 ) -> NoReturn:
     """Run the shell, and exit with its status."""
-    is_prompt = not command and sys.stdin.isatty() and sys.stdout.isatty()
     colours = sys.stdout.isatty() and not command and not os.environ.get("NO_COLOR")
     output = Output(as_json=as_json, colours=colours)
     try:
-        if is_prompt:
-            sys.exit(trio.run(_prompt, hosts, output, history))
         # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
-        sys.exit(
-            trio.run(_run, hosts, output, command, restrict_keyboard_interrupt_to_checkpoints=True)
-        )
+        run = partial(_run, hosts, output, history, command)
+        sys.exit(trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True))
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
     except BaseExceptionGroup as group:
@@ -38,7 +35,7 @@ def run_shell(
         sys.exit(INTERRUPTED)
 
 
-async def _run(hosts: str, output: Output, command: Sequence[str]) -> int:
+async def _run(hosts: str, output: Output, history: Path | None, command: Sequence[str]) -> int:
     async with trio.open_nursery() as nursery:
         opened = Shell(nursery, COMMANDS, hosts, output)
         await opened.connection.open(hosts)
@@ -46,6 +43,10 @@ async def _run(hosts: str, output: Output, command: Sequence[str]) -> int:
             await opened.run(command)
             if opened.status == DONE:
                 await opened.watches.wait_until_none()
+        elif sys.stdin.isatty() and sys.stdout.isatty():
+            from coord.cli.shell.prompt import Prompt, default_history
+
+            await Prompt(opened, history or default_history()).run()
         else:
             await run_script(opened, sys.stdin.buffer)
         await opened.connection.close()
@@ -74,15 +75,3 @@ async def run_script(opened: Shell, script: BinaryIO) -> None:
 async def _awaited(lines: Iterator[str]) -> str | None:
     """Read from a pipe or a keyboard without blocking Trio."""
     return await trio.to_thread.run_sync(next, lines, None, abandon_on_cancel=True)
-
-
-async def _prompt(hosts: str, output: Output, history: Path | None) -> int:
-    from coord.cli.shell.prompt import Prompt, default_history
-
-    async with trio.open_nursery() as nursery:
-        opened = Shell(nursery, COMMANDS, hosts, output)
-        await opened.connection.open(hosts)
-        await Prompt(opened, history or default_history()).run()
-        await opened.connection.close()
-        nursery.cancel_scope.cancel()
-    return opened.status

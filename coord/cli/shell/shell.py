@@ -41,7 +41,7 @@ class ShellSession(Instrument):
         self._nursery = nursery
         self._connect = connect
         self._on_state = on_state
-        self._client: Client | None = None
+        self.client_nowait: Client | None = None
         self._failure: Exception | None = None
         self._decided = trio.Event()
         self._decided.set()
@@ -54,7 +54,7 @@ class ShellSession(Instrument):
         await self.close()
         self.hosts = hosts
         self.present = State.AWAY
-        self._failure, self._decided = None, trio.Event()
+        self._decided = trio.Event()
         self._scope, self._ended = trio.CancelScope(), trio.Event()
         self._nursery.start_soon(self._keep)
 
@@ -62,6 +62,7 @@ class ShellSession(Instrument):
         """End the session, if there is one."""
         self._scope.cancel()
         await self._ended.wait()
+        self._failure = None
 
     def state(self, state: State) -> None:
         """Note the client's new state."""
@@ -80,27 +81,23 @@ class ShellSession(Instrument):
             await self._decided.wait()
         if self._failure is not None:
             raise self._failure
-        if self._client is None:
+        if self.client_nowait is None:
             raise NotConnected
-        return self._client
-
-    def client_nowait(self) -> Client | None:
-        """Return the client, or None without a session."""
-        return self._client
+        return self.client_nowait
 
     async def _keep(self) -> None:
         try:
             with self._scope:
                 await trio.lowlevel.checkpoint()  # do not connect if already closed
                 async with self._connect(self.hosts, self) as zk:
-                    self._client = zk
+                    self.client_nowait = zk
                     self.state(State.CONNECTED)
                     self._decided.set()
                     await trio.sleep_forever()
         except Exception as error:  # noqa: BLE001  (raised where somebody asks for the client)
             self._failure = error
         finally:
-            self._client, self.present = None, State.CLOSED
+            self.client_nowait, self.present = None, State.CLOSED
             self._decided.set()
             self._ended.set()
 
@@ -165,7 +162,9 @@ class Shell:
             sentence = f"{name}: {kind}: {' '.join(words[1:])}"
             self._fail(REFUSED, kind, with_reasons(sentence, error))
         except* (NotConnected, ClientClosed):
-            self._fail(REFUSED, "NotConnected", f"{name}: there is no session; write: connect")
+            self._fail(
+                REFUSED, "NotConnected", f"{name}: there is no session; open one with `connect`"
+            )
         except* trio.TooSlowError:
             hosts = self.connection.hosts
             self._fail(UNAVAILABLE, "ConnectionLoss", f"no server of {shown(hosts)} answers")

@@ -5,6 +5,9 @@ from typing import Any
 
 from coord.frozen import frozen
 
+Action = Callable[[Any, "Arguments"], Awaitable[None]]
+"""Runs a command in a `Shell`, which cannot be imported here."""
+
 
 class UsageError(Exception):
     """A command is written wrongly. The text says how to write it."""
@@ -29,11 +32,10 @@ class ShellCommand:
 
     usage: str
     help: str
-    action: Callable[[Any, Arguments], Awaitable[None]]
-    """Takes the `Shell`, which cannot be imported here."""
-    options: str = ""
+    action: Action
+    options: str
     """Option names without their first dash. A colon means that a value follows."""
-    words: tuple[int, int] = (1, 1)
+    words: tuple[int, int]
     """The least and the greatest number of other words."""
 
     def read(self, words: Sequence[str]) -> Arguments:
@@ -70,6 +72,13 @@ class ShellCommand:
         if not least <= len(plain) <= greatest:
             raise UsageError(f"write: {self.usage}")
         return Arguments(tuple(plain), frozenset(flags), values)
+
+
+def command(
+    usage: str, options: str = "", words: tuple[int, int] = (1, 1)
+) -> Callable[[Action], ShellCommand]:
+    """Declare a command. Its name is the first word of `usage`, and its help is its docstring."""
+    return lambda action: ShellCommand(usage, action.__doc__ or "", action, options, words)
 
 
 def split(line: str) -> list[str]:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord.cli.shell.bar import ProgressBar
+from coord.cli.shell.output import ProgressBar
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client.parallel import for_each
 

@@ -1,6 +1,6 @@
 """The shell's watches. Each is a task that prints its events."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Literal
 
 import trio
@@ -12,7 +12,8 @@ from coord.client.watches import ChildrenWatch, Watch
 
 Kind = Literal["data", "children", "persistent", "recursive"]
 
-KINDS: Final[tuple[Kind, ...]] = ("data", "children", "persistent", "recursive")
+KINDS: Final[tuple[Kind, ...]] = ("children", "data", "persistent", "recursive")
+"""Their first letters are the options of `removewatches`."""
 
 
 def event_name(kind: EventType) -> str:
@@ -31,13 +32,9 @@ class Watches:
         self._none = trio.Event()
         self._none.set()
 
-    def has(self, path: str, kind: Kind) -> bool:
-        """Whether there is such a watch."""
-        return (path, kind) in self._scopes
-
     async def read(self, zk: Client, path: str, *, or_creation: bool = False) -> Znode | None:
         """Read a znode, and watch for its next change. `or_creation` watches a missing one too."""
-        if self.has(path, "data"):
+        if (path, "data") in self._scopes:
             return await zk.get(path) if await zk.exists(path) else None
         watch = zk.watch(path)
         state = await anext(watch)
@@ -47,7 +44,7 @@ class Watches:
 
     async def read_children(self, zk: Client, path: str) -> list[str] | None:
         """Read the names of children, and watch them until the next change."""
-        if self.has(path, "children"):
+        if (path, "children") in self._scopes:
             return sorted(await zk.get_children(path))
         watch = zk.watch_children(path)
         names = await anext(watch)
@@ -58,7 +55,7 @@ class Watches:
     async def add(self, zk: Client, path: str, *, recursive: bool) -> None:
         """Add a persistent watch, which replaces an earlier one on the path."""
         kind: Kind = "recursive" if recursive else "persistent"
-        self.remove(path, frozenset({"persistent", "recursive"}))
+        self.remove(path, ("persistent", "recursive"))
         events = zk.events(path, recursive=recursive)
         await anext(events)  # from here on nothing is missed
 
@@ -71,19 +68,18 @@ class Watches:
 
         self._start(path, kind, follow)
 
-    def remove(self, path: str, kinds: frozenset[Kind]) -> bool:
+    def remove(self, path: str, kinds: Sequence[Kind]) -> bool:
         """Remove a path's watches of these kinds. Return whether there were any."""
-        found = [self._scopes.pop((path, kind), None) for kind in sorted(kinds)]
+        found = [self._scopes.pop((path, kind)) for kind in kinds if (path, kind) in self._scopes]
         for scope in found:
-            if scope is not None:
-                scope.cancel()
+            scope.cancel()
         self._note()
-        return any(scope is not None for scope in found)
+        return bool(found)
 
     def clear(self) -> None:
         """Remove all watches."""
         for path, _kind in list(self._scopes):
-            self.remove(path, frozenset(KINDS))
+            self.remove(path, KINDS)
 
     async def wait_until_none(self) -> None:
         """Wait until no watch is left."""

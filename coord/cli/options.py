@@ -1,0 +1,88 @@
+"""The options, arguments and parsers that several commands share."""
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial, reduce
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from coord.duration import seconds_of
+
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+SECONDS_MAX: Final = 1e12
+PATH: Final = click.Path(path_type=Path)
+FOLDER: Final = click.Path(path_type=Path, file_okay=False)
+EXISTING_FOLDER: Final = click.Path(path_type=Path, file_okay=False, exists=True)
+EXISTING_FILE: Final = click.Path(path_type=Path, dir_okay=False, exists=True)
+REPLICA_ID: Final = click.IntRange(1, 255)
+BEFORE_COMMAND: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
+"""Context settings: the options end where the words of a child command begin."""
+
+flag = partial(click.option, is_flag=True)
+option = partial(click.option, show_default=True)
+json_option = partial(flag, "--json", "as_json", help="Print the result as JSON.")
+command_argument = partial(click.argument, "command", nargs=-1, type=click.UNPROCESSED)
+
+
+class DefaultGroup(click.Group):
+    """A group whose first command needs no name: `coord backup FILE` is `backup take FILE`."""
+
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        """Insert the first command's name. `--follow` anywhere selects the command `follow`."""
+        if "--follow" in args and "follow" in self.commands:
+            args = ["follow", *(each for each in args if each != "--follow")]
+        elif args and args[0] not in {*self.commands, *context.help_option_names}:
+            args = [next(iter(self.commands)), *args]
+        return super().parse_args(context, args)
+
+
+def combined(*decorators: Decorator) -> Decorator:
+    """Return one decorator that adds all these options and arguments, in this order."""
+    return lambda command: reduce(lambda inner, add: add(inner), reversed(decorators), command)
+
+
+def parsed(parse: Callable[[Any], Any], default: object = None) -> Callable[..., Any]:
+    """Return an option's callback. A ValueError of `parse` becomes a usage error."""
+
+    def callback(_context: click.Context, _option: click.Parameter, text: object) -> Any:
+        try:
+            return default if text is None else parse(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+
+    return callback
+
+
+def epoch_ms(text: str) -> int:
+    """Parse a time in the past, in UTC unless it names a zone."""
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        raise ValueError(f"{text} is not a time: write 2026-12-20T10:30") from None
+    if time.tzinfo is None:
+        time = time.replace(tzinfo=UTC)
+    if time > datetime.now(UTC):
+        raise ValueError(f"{text} is in the future. Times are UTC unless you write 10:30+02:00")
+    return int(time.timestamp() * 1000)
+
+
+def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:
+    """Add an option that gives seconds. A bare number has this unit."""
+
+    def seconds(text: str) -> float:
+        if not 0 < (found := seconds_of(text, unit)) < SECONDS_MAX:
+            raise ValueError(f"{text} is not a usable duration: write 30s or 12h")
+        return found
+
+    return option(*names, metavar="TIME", callback=parsed(seconds), **settings)
+
+
+def algorithm_option(meaning: str) -> Decorator:
+    """Add --digest-algorithm, which gives a tuple of names."""
+    from coord.state.passwords import algorithms_in  # too slow for `coord lock`
+
+    callback = parsed(algorithms_in, ())
+    return option("--digest-algorithm", metavar="NAME", callback=callback, help=meaning)
