@@ -114,4 +114,4 @@ def test_only_a_time_that_is_still_to_come_is_refused():
     for minutes in (-10, 10):
         at = f"{datetime.now(UTC) + timedelta(minutes=minutes):%Y-%m-%dT%H:%M}"
         told = CliRunner().invoke(restore, ["folder", "none.toml", "--at", at]).output
-        assert ("is still to come" in told) == (minutes > 0)
+        assert ("is in the future" in told) == (minutes > 0)

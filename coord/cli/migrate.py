@@ -143,7 +143,7 @@ class Migration:
                 continue
             here = self._relay.connections
             if self._has_switched:
-                now = f"{here} clients still use the relay"
+                now = f"{here} clients are still connected here"
             else:
                 now = f"{self._copy.behind} operations behind; {here} clients use the relay"
                 if self._copy.fault:
@@ -190,7 +190,7 @@ class Migration:
                 raise NoAuth(f"{hidden[0]} cannot be read in full in the old ensemble")
             await _hash_alike(target, probed, copy)
             self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
-            _say(f"{len(copy.znodes)} znodes are copied. To switch: kill -USR1 {os.getpid()}")
+            _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
             switch = Switch(source, target, copy, self._relay, _say)
             bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)
             while not self._has_switched:

@@ -44,7 +44,7 @@ def test_a_time_that_is_still_to_come_is_refused(tmp_path):
     local = ahead.replace(tzinfo=None).isoformat()
     for at in (local, ahead.isoformat()):
         told = CliRunner().invoke(restore, [str(tmp_path), "none.toml", "--at", at]).output
-        assert ("is still to come" in told) == (at == local)
+        assert ("is in the future" in told) == (at == local)
 
 
 def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tmp_path):

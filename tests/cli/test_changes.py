@@ -88,7 +88,7 @@ async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
         ("member add 4 10.0.0.4 10.0.0.4:2181", "'10.0.0.4' is not an address"),
         ("member add 300 a:1 b:1", "300 is not in the range 1<=x<=255"),
         ("member remove four", "'four'"),
-        ("member add 4 a:1 b:1 --observer --quorums majority", "--quorums goes neither with"),
+        ("member add 4 a:1 b:1 --observer --quorums majority", "--quorums cannot be combined with"),
         ("settings --super-password --super-digest x", "exclude each other"),
         ("leader move 1 --hosts nowhere:none", "nowhere:none"),
         ("status --hosts 127.0.0.1:none", "127.0.0.1:none"),

@@ -88,7 +88,7 @@ def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
     assert "does not pay" in run("check", "majority", "--delays", str(three))
     found = told("check", "majority", "--delays", str(three))
     assert (found["fast"], found["client_wait"], found["fast_wait"]) == (3, 50, 50)
-    assert "F voters committed" in run("plan", "--replicas", "3", "--delays", str(three))
+    assert "its wait with a fast quorum" in run("plan", "--replicas", "3", "--delays", str(three))
     advice = run("check", "majority", "--replicas", "5", "--delays", str(five))
     assert 'give the ensemble "simple L=3 R=3 F=4"' in advice
 
@@ -153,7 +153,7 @@ def test_a_matrix_may_come_from_a_spreadsheet(tmp_path, content):
     [
         ("1 2\n", "as long as"),
         ("a b\nc d\n", "line 1: 'a' is no"),
-        ("0,5;0,2\n0,2;0,5\n", "line 1: '0,5' is no number of ms"),
+        ("0,5;0,2\n0,2;0,5\n", "line 1: '0,5' is not a number of ms"),
         ("-1", "0 or"),
     ],
 )

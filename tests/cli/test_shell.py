@@ -102,12 +102,12 @@ removewatches -r /p | coord: removewatches: NoWatcher: -r /p
 removewatches -p /p
 """,
     "checks before a write": """
-create --json /a {"size":1,} | coord: the data is no JSON: *
+create --json /a {"size":1,} | coord: the data is not JSON: *
 create --dry-run /a/b x | coord: create: NoNode: *
 create --dry-run --json /a {"size":1} | + {"size":1}
 create --json /a {"size":1} | /a
 create --dry-run /a x | coord: create: NodeExists: *
-set --json /a NaN | coord: the data is no JSON: *
+set --json /a NaN | coord: the data is not JSON: *
 set --dry-run /a {"size":2} | - size: 1 | + size: 2
 set --dry-run --if-version 1 /a {} | coord: set: BadVersion: *
 set --if-version=1 /a {} | coord: set: BadVersion: *
@@ -121,7 +121,7 @@ create /a | /a
 set -b /a /wBoZWxsbw==
 get -b /a | /wBoZWxsbw==
 get -x /a | 00000000  ff 00 68 65 6c 6c 6f                             ..hello
-set -b /a one! | coord: one! is no base64
+set -b /a one! | coord: one! is not base64
 """,
     "permissions": """
 create /a x world:anyone:cdr,digest:ann:7RJfAeI=:w,x509:CN=a,O=b:r | /a
@@ -153,7 +153,7 @@ history | 0 - create -s /a/ x | 1 - create -s /b x | 2 - create -s /b x | 3 - re
 create -e /e | /e
 create /p | /p
 close
-ls / | coord: ls: there is no session; write: connect
+ls / | coord: ls: there is no session; open one with `connect`
 connect | session 0x*
 ls / | p | zookeeper
 """,

@@ -163,7 +163,7 @@ def explained(ensemble):
 
 def test_an_entry_that_only_the_leader_has_is_explained(tmp_path):
     with CoordEnsemble(tmp_path, 3, tick_ms=1000) as ensemble, ExitStack() as drops:
-        assert "no entry is known that is not committed" in explained(ensemble)
+        assert "no uncommitted entry is known" in explained(ensemble)
         leader = ensemble.leader()
         # Only now: nobody pings meanwhile, and a session that has ended writes nothing.
         probe = Probe(ensemble.address(leader))

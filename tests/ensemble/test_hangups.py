@@ -21,7 +21,7 @@ from tests.ensemble.servers import CoordEnsemble, kazoo
 from tests.ensemble.terminal import PseudoTerminal
 from tests.systems.stubs import python_path
 
-OPENED = "SIGHUP: the log is opened anew"
+OPENED = "SIGHUP: the log is reopened"
 AUTH, DIGEST = "digest:super:test", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 ROTATION = "{log} {{\nrotate 3\n{creation}\npostrotate\nkill -HUP {pid}\nendscript\n}}\n"
 AT_IMPORT = """
@@ -78,7 +78,9 @@ def test_a_replica_serves_on_after_logrotate_and_writes_its_audit_log_to_the_new
         log.rename(old := tmp_path / "old")
         log.mkdir()
         process.signal(signal.SIGHUP)
-        wait_for(lambda: f"cannot open {log} anew: Is a directory" in old.read_text(), "a warning")
+        wait_for(
+            lambda: f"cannot reopen {log} anew: Is a directory" in old.read_text(), "a warning"
+        )
         log.rmdir()
         assert process.terminate() == 0
 

@@ -201,7 +201,7 @@ def compress_snapshot(folder):
     ("change", "lost", "said"),
     [
         (cut_tail, 1, ""),  # nobody was told that this had happened
-        (damage_snapshot, 0, "was not written to its end; an older one is taken"),
+        (damage_snapshot, 0, "was not written to its end; an older one is used"),
         (compress_snapshot, 0, ""),
     ],
 )
@@ -252,7 +252,7 @@ def empty(folder):
     [
         (lose_log, 2, "holds the transactions between"),
         (damage_log, 1, "is damaged from byte 16 on"),
-        (empty, 2, "holds no data of ZooKeeper: name the dataDir"),
+        (empty, 2, "holds no ZooKeeper data: name the dataDir"),
     ],
 )
 def test_what_is_missing_or_damaged_is_named(folder, change, status, said):

@@ -60,9 +60,9 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
         lock = ended.enter_context(ours.lock("/locks/ours"))
         assert ours.get("/zookeeper/config").data == b""  # or Curator would go where that leads
         stranger.set_acls("/app", [EVERYBODY])
-        ask("cannot be carried over, as /long: a request of", signal.SIGUSR1)
+        ask("cannot be copied, such as /long: a request of", signal.SIGUSR1)
         stranger.delete("/long")
-        ask("owns /locks/stranger, and has not come through", signal.SIGUSR1)
+        ask("owns /locks/stranger, and is not connected through", signal.SIGUSR1)
         stranger.delete("/locks/stranger")
         stranger.set("/app/n-0000000008", b"changed")
         before = sum(len(worker.jobs) for worker in workers)

@@ -137,8 +137,8 @@ def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_p
         ask("now hashes passwords with SHA3-256, as the old one does")
         ask("znodes are there")
         own_port = bob._connection._socket.getsockname()[1]
-        him = f"past this address: 127.0.0.1:{own_port} (session 0x{bob.client_id[0]:x})\n"
-        assert ask("past this address").endswith(him)
+        him = f"past the relay: 127.0.0.1:{own_port} (session 0x{bob.client_id[0]:x})\n"
+        assert ask("past the relay").endswith(him)
         bob.create("/parent/child", makepath=True)
         with kazoo(f"127.0.0.1:{port}"), writing(bob, "/bob"):
             refusal = ask("switched", signal.SIGUSR1)
@@ -164,7 +164,7 @@ def test_a_migration_that_may_not_probe_goes_by_the_length_of_hashes(old, tmp_pa
         zk.create(f"{full}/zookeeper_stats", b"count=9,bytes=0")
         try:
             with migrating(old.hosts, new.hosts, reserve_ports(1)[0]) as ask:
-                assert "for the old one's ACLs hold such hashes" in ask("now hashes passwords")
+                assert "because the old one's ACLs hold such hashes" in ask("now hashes passwords")
                 ask("znodes are there")
                 assert "switched in" in ask("switched", signal.SIGUSR1)
         finally:

@@ -87,7 +87,7 @@ def test_status_speaks_tls_as_the_client_is_told(secure, alice, monkeypatch):
     hosts = secure.tls_hosts(1, 2, 3)
     refused = coord_here("status", "--hosts", hosts)
     assert refused.returncode == 1
-    assert "if it speaks TLS there, set COORD_TLS_CA" in refused.stdout
+    assert "if it uses TLS, set COORD_TLS_CA" in refused.stdout
     files = {"CA": secure.authority.path, "CERTIFICATE": alice[0], "KEY": alice[1]}
     for key, file in files.items():
         monkeypatch.setenv(f"COORD_TLS_{key}", str(file))

@@ -15,9 +15,9 @@ CONS = """\
 
 def test_owners_and_writers_are_told_from_other_clients_and_from_those_of_the_relay():
     assert Census(tuple(connections_in(CONS)), ()).without({0x1D}).described(owner=0x1C) == [
-        "owner past this address: 10.0.0.7:4300 (session 0x1c)",
-        "writing past this address: 10.0.0.5:4100 (session 0x1a)",
-        "connected past this address: [0:0:0:0:0:0:0:1]:4200 (session 0xff0000000000001b)",
+        "owner past the relay: 10.0.0.7:4300 (session 0x1c)",
+        "writing past the relay: 10.0.0.5:4100 (session 0x1a)",
+        "connected past the relay: [0:0:0:0:0:0:0:1]:4200 (session 0xff0000000000001b)",
     ]
 
 

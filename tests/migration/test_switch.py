@@ -90,10 +90,11 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_new_one_does_not_ans
 
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):
     """Else one that hangs would keep the next switch out for ever."""
-    with trio.fail_after(6), socket.create_server(("127.1", 0)) as it, pytest.raises(NobodyAnswers):
-        relay = ClientRelay([], [it.getsockname()])
+    with trio.fail_after(6), socket.create_server(("127.1", 0)) as silent:
+        relay = ClientRelay([], [silent.getsockname()])
         relay.sessions[OWNER] = OldSession(b"", 10_000, 0)
-        await relay.move(OWNER)
+        with pytest.raises(NobodyAnswers):
+            await relay.move(OWNER)
 
 
 async def test_that_no_server_takes_a_client_is_known_to_who_tells_how_far_it_is():
