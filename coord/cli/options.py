@@ -1,7 +1,7 @@
 """The options, arguments and parsers that several commands share."""
 
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial, reduce
 from pathlib import Path
 from typing import Any, Final
@@ -59,14 +59,14 @@ def parsed(parse: Callable[[Any], Any], default: object = None) -> Callable[...,
 def epoch_ms(text: str) -> int:
     """Parse a time in the past, in UTC unless it names a zone."""
     try:
-        time = datetime.fromisoformat(text)
+        time = datetime.fromisoformat(text.removesuffix(" UTC"))  # as `shown_time` prints it
     except ValueError:
         raise ValueError(f"{text} is not a time: write 2026-12-20T10:30") from None
     if time.tzinfo is None:
         time = time.replace(tzinfo=UTC)
     if time > datetime.now(UTC):
         raise ValueError(f"{text} is in the future. Times are UTC unless you write 10:30+02:00")
-    return int(time.timestamp() * 1000)
+    return (time - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
 
 
 def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:

@@ -53,14 +53,18 @@ class Bypassed(NotYet):
         """Its session if it owns ephemeral znodes; 0 if it writes."""
 
 
+class _RaceOverError(Exception):
+    """A task has returned."""
+
+
 async def race(*tasks: Callable[[], Awaitable[object]]) -> None:
     """Run tasks until the first one returns or raises."""
 
     async def run(task: Callable[[], Awaitable[object]]) -> None:
         await task()
-        scope.cancel()
+        raise _RaceOverError  # only the first error counts
 
-    with trio.CancelScope() as scope:
+    with suppress(_RaceOverError):
         await for_each(run, tasks)
 
 

@@ -12,7 +12,7 @@ def test_ensembles_to_which_no_program_can_be_passed_on_are_refused(wrong, sides
     """The switch would leave all of them without servers, or without their znodes."""
     done = CliRunner().invoke(migrate, [sides[0], wrong, sides[1], "b"])
     assert done.exit_code == 2
-    assert "programs keep their own" in done.output
+    assert ("without TLS" if "zks" in wrong else "their own chroots") in done.output
 
 
 def test_one_ensemble_does_not_take_the_place_of_itself():
