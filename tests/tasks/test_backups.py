@@ -27,6 +27,7 @@ from coord.tasks.log_retention import LOG_KEPT_ENTRIES
 from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.numbers import OpCode
 from coord.wire.requests import BackupRequest, EntriesReply, EntriesRequest
+from tests.episodes import twice_async
 from tests.operations.server import SETTINGS, grant
 from tests.state.trees import SETTINGS as NO_SUPER
 from tests.storage.survivors import StoredReplica
@@ -395,3 +396,35 @@ async def test_an_older_follower_tells_of_none_and_is_answered(guarded):
     view, caller = guarded.server.machine._view, SimpleNamespace(identities=(SUPER,))
     reply = ensemble.entries(view, caller, 0, bytes(BODY_AT) + (2).to_bytes(8))
     assert len(jute.decode_all(EntriesReply, reply).entries) == 1
+
+
+async def test_a_follower_keeps_nothing_of_a_repair(mending):
+    with closing(ArchiveWriter(mending.folder)) as archive:
+        follower = Following(FlushingClient(mending.replica), archive, FollowOptions(1e9, 7, None))
+
+        async def damage_and_repair(follower):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(follower.run)
+                await mending.until(lambda: archive.newest)
+                await mending.write(archive)
+                newest = max(mending.folder.glob("*.log"))
+                HARMS["the middle of a log"](newest, None)
+                await mending.until(mending.has_every_write)
+                nursery.cancel_scope.cancel()
+
+        world = {"_zk": "the replica", "_archive": "has its own episodes"}
+        await twice_async(
+            follower, damage_and_repair, may_differ={"_due_s": "a clock"}, may_grow=world
+        )
+
+
+async def test_a_hook_that_fails_runs_again_without_new_writes(mending, monkeypatch, tmp_path):
+    monkeypatch.setattr(following, "HOOK_EVERY_S", 0.01)
+    runs = tmp_path / "runs"
+    runs.touch()
+    options = FollowOptions(1e9, 7, hook=f"printf x >> '{runs}'; exit 1")
+    with closing(ArchiveWriter(mending.folder)) as archive:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Following(FlushingClient(mending.replica), archive, options).run)
+            await mending.until(lambda: runs.stat().st_size >= 5)
+            nursery.cancel_scope.cancel()

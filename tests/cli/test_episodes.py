@@ -1,0 +1,143 @@
+"""The commands' long-lived objects do the same the second time, and keep nothing of the first."""
+
+import io
+import signal
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from coord.cli import backup_file, member
+from coord.cli.guardian import Guardian
+from coord.cli.hold import Holding, Wanted
+from coord.cli.reconfiguration import ReconfigError
+from coord.cli.watch import Watching
+from coord.wire.address import Address
+from coord.wire.errors import BadArguments
+from tests.cli.test_shell import fake, outcome, shell
+from tests.episodes import twice_async
+
+__all__ = ["fake", "shell"]
+
+WORLD = {
+    "_nursery": "the test's tasks",
+    "_connect": "the test's servers",
+    "history": "one line per command",
+    "client_nowait": "has its own episodes",
+}
+
+
+async def test_a_shell_keeps_no_watch_of_a_closed_session(shell, capfd):
+    async def watch_and_reconnect(shell):
+        lines = ("create -e /a", "get -w /a", "ls -w /", "addWatch /a", "close")
+        said = await outcome(shell, capfd, *lines)
+        await outcome(shell, capfd, "connect")
+        return said
+
+    await outcome(shell, capfd, "connect")
+    await twice_async(shell, watch_and_reconnect, may_grow=WORLD)
+
+
+async def test_a_watch_outlives_each_loss_of_the_connection(shell, fake, capfd):
+    async def watch_over_a_reconnect(shell):
+        await outcome(shell, capfd, "get -w /a")
+        for connection in [*fake.connections]:
+            connection.scope.cancel()
+        await trio.sleep(2)
+        return await outcome(shell, capfd, "set /a x")
+
+    await outcome(shell, capfd, "create /a")
+    said = await twice_async(shell, watch_over_a_reconnect, may_grow=WORLD)
+    assert said == ["event: NodeDataChanged /a"]
+
+
+async def test_a_failed_connect_is_forgotten_with_its_session(shell, capfd):
+    *_, said = await outcome(shell, capfd, "connect one:no-port", "close", "ls /")
+    assert "there is no session" in said
+    assert (await outcome(shell, capfd, "connect", "ls /"))[-1] == "zookeeper"
+
+
+async def test_a_watch_that_replaces_another_stays(shell, capfd):
+    await outcome(shell, capfd, "create /a", "get -w /a")
+    shell.watches.remove("/a", ["data"])
+    shell.watches._start("/a", "data", trio.sleep_forever)  # before the old task has ended
+    assert await outcome(shell, capfd) == []
+    assert shell.watches.remove("/a", ["data"])
+
+
+async def test_a_znode_that_is_replaced_at_once_is_reported_as_deleted(shell, capfd):
+    await outcome(shell, capfd, "create /a", "get -w /a")
+    transaction = (await shell.zk()).transaction()
+    transaction.delete("/a")
+    transaction.create("/a")
+    await transaction.commit()
+    assert "event: NodeDeleted /a" in await outcome(shell, capfd, "sync")
+
+
+async def test_a_failed_redo_is_not_done_again(shell, capfd):
+    said = await outcome(shell, capfd, "redo 0", "redo 0")
+    assert said == ["coord: there is no line 0", "coord: line 0 is a redo itself"]
+
+
+async def test_quit_keeps_the_status_of_the_last_command(shell, capfd):
+    await outcome(shell, capfd, "get /missing", "quit")
+    assert shell.status == 1
+
+
+async def test_a_quota_keeps_its_other_limits(shell, capfd):
+    await outcome(shell, capfd, "create /a", "setquota -n 3 /a", "setquota -b 9 /a")
+    said = await outcome(shell, capfd, "listquota /a")
+    assert said[0] == "Output quota for /a count=3,bytes=9"
+
+
+async def test_watch_keeps_nothing_of_a_command_that_has_ended():
+    watching = Watching("one:1", "/a", ["true"], as_json=False, once=False, fail=False)
+    await twice_async(watching, lambda watching: watching._handle(None))
+
+
+async def test_lock_keeps_nothing_of_a_command_that_has_ended(servers):
+    wanted = Wanted("lock", "COORD_LOCK", "one:1", "/a", ["true"], "me", "coord", True, None)
+    async with servers.connect() as zk:
+        times = {"_deadline": "a clock", "_grace_s": "from the session"}
+        await twice_async(Holding(wanted), lambda holding: holding._work(zk), may_differ=times)
+        assert await zk.get_ephemerals("/") == []
+
+
+def test_the_guardian_reads_lines_that_arrive_in_pieces():
+    sent, pieces = [], iter([b"7", b"7\n", b""])
+    guardian = Guardian(1.0, lambda *what: sent.append(what))
+    assert guardian.watch(lambda _seconds: next(pieces)) == 1
+    assert sent == [(77, signal.SIGKILL)]
+
+
+def test_a_late_request_does_not_hide_that_the_guardian_had_to_act():
+    guardian = Guardian(1.0, lambda *_: None)
+    guardian.read(b"77")
+    guardian.read(b"100.0")
+    guardian.act(99.5)
+    guardian.read(b"end 100.0")
+    assert guardian.watch(lambda _seconds: b"done\n") == 1
+
+
+async def test_a_download_that_starts_again_replaces_the_first_attempt(monkeypatch):
+    attempts = [b"a long first attempt", b"second"]
+
+    async def download(_zk, target, _advance):
+        target.write(attempts.pop(0))
+        if attempts:
+            raise BadArguments
+
+    monkeypatch.setattr(backup_file, "_copy_once", download)
+    target = io.BytesIO()
+    await backup_file.copy(None, target, print)
+    assert target.getvalue() == b"second"
+
+
+def test_only_an_interrupted_change_may_use_an_id_again():
+    new = member.NewMember(4, Address("d", 2888), Address("d", 2181))
+    member._require_free(SimpleNamespace(members=[new.told("observer")]), new)
+    elsewhere = member.NewMember(4, Address("e", 2888), Address("e", 2181))
+    for found in (new.told("voter"), elsewhere.told("observer")):
+        with pytest.raises(ReconfigError, match="no id is used twice"):
+            member._require_free(SimpleNamespace(members=[found]), new)

@@ -1,0 +1,206 @@
+"""The relay, the copy and the switch do the same the second time."""
+
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+import trio
+from trio.testing import memory_stream_pair, wait_all_tasks_blocked
+
+from coord import jute
+from coord.client import Acl, Id, Permission
+from coord.migration.bypass import connections_in
+from coord.migration.copy import Copy
+from coord.migration.relay import ClientRelay
+from coord.migration.switch import NotYet, Switch
+from coord.wire.frames import encode_frame
+from coord.wire.numbers import OpCode
+from coord.wire.records import ConnectRequest, ConnectResponse
+from tests.episodes import twice_async
+from tests.migration.test_copy import Taking
+from tests.migration.test_switch import OWNER, NotingDoor, Old
+
+SECRET = b"p" * 16
+
+
+class RelayInMemory(ClientRelay):
+    """Its servers accept each session. `reached` has the side and the handshake of each."""
+
+    def __init__(self, nursery):
+        super().__init__([], [])
+        self.nursery, self.reached = nursery, []
+
+    async def _connect(self, *, to_target):
+        ours, server = memory_stream_pair()
+        self.nursery.start_soon(self._answer, server, to_target)
+        return ours
+
+    async def _answer(self, server, to_target):
+        with suppress(trio.BrokenResourceError, jute.DecodeError):
+            request = jute.decode(ConnectRequest, bytes(await server.receive_some())[4:])[0]
+            self.reached.append((to_target, request))
+            await server.send_all(encode_frame(jute.encode(ConnectResponse(0, 4000, 7, SECRET))))
+
+    async def client(self, session=0, password=SECRET):
+        client, here = memory_stream_pair()
+        request = ConnectRequest(0, 5, 4000, session, password)
+        await client.send_all(encode_frame(jute.encode(request)))
+        self.nursery.start_soon(self.serve, here)
+        return client
+
+
+@pytest.fixture
+async def relay(nursery, autojump_clock):
+    return RelayInMemory(nursery)
+
+
+async def test_the_relay_keeps_nothing_of_a_refused_switch_or_a_closed_connection(relay):
+    async def refuse_a_switch(relay):
+        await relay.client()
+        await wait_all_tasks_blocked()
+        counts = [relay.connections]
+        await relay.shut()
+        async with await relay.client(7):
+            await relay.open(to_target=False)
+            await wait_all_tasks_blocked()
+            counts.append(relay.connections)
+        await wait_all_tasks_blocked()
+        return counts
+
+    world = {"nursery": "the test's", "reached": "the test's"}
+    last = {"sessions": "replaced at each shut"}
+    with trio.fail_after(5):
+        assert await twice_async(relay, refuse_a_switch, may_differ=last, may_grow=world) == [1, 1]
+
+
+async def test_no_client_reaches_the_old_ensemble_once_the_relay_is_shut(relay):
+    for _ in range(30):  # Trio runs the two tasks in either order
+        await relay.client()
+        await trio.lowlevel.checkpoint()
+        await relay.shut()
+        await wait_all_tasks_blocked()
+        assert relay.connections == 0
+        await relay.open(to_target=False)
+        await wait_all_tasks_blocked()
+
+
+async def test_a_moved_session_needs_its_password_and_a_replica_with_the_whole_copy(relay):
+    await relay.client()
+    await wait_all_tasks_blocked()
+    await relay.shut()
+    relay.moved[7] = ConnectResponse(0, 4000, 70, b"n" * 16)
+    await relay.open(to_target=True, zxid=99)
+    for password, session in ((SECRET, 70), (b"w" * 16, 7)):
+        await relay.client(7, password)
+        await wait_all_tasks_blocked()
+        to_target, request = relay.reached[-1]
+        assert (to_target, request.session_id, request.last_zxid_seen) == (True, session, 99)
+
+
+async def test_a_session_lives_as_long_as_its_client_sends_requests(relay):
+    client = await relay.client()
+    await trio.sleep(3)
+    await client.send_all(encode_frame(bytes(8)))
+    await trio.sleep(3)
+    await relay.shut()
+    assert not relay.sessions[7].has_expired
+
+
+class MovingDoor(NotingDoor):
+    async def open(self, *, to_target, zxid=0):
+        await super().open(to_target=to_target)
+
+    async def move(self, session):
+        self.moved[session] = 70
+        return 70
+
+
+class SlowCopy:
+    """Takes `delay_s` to copy the ephemeral znodes."""
+
+    source_zxid = target_zxid = behind = 0
+    fault, last_changed, adopted, delay_s = "", [], None, 60
+
+    async def look(self, *_):
+        """Everything is copied."""
+
+    come_close = catch_up = look
+
+    def hidden(self):
+        return []
+
+    def owners(self):
+        return {OWNER: "/lock"}
+
+    async def adopt(self, sessions):
+        self.adopted = sessions
+        await trio.sleep(self.delay_s)
+
+    async def disown(self):
+        self.adopted = None
+
+
+async def test_a_switch_that_was_refused_twice_leaves_nothing_and_then_succeeds(autojump_clock):
+    copy, relay = SlowCopy(), MovingDoor(moved={})
+    copy.adopted, copy.last_changed = None, []
+    switch = Switch(Old(), Old(), copy, relay, print)
+
+    async def refused(switch):
+        with pytest.raises(NotYet, match="in time"):
+            await switch.carry_out()
+
+    late = {"_is_late": "reset by each attempt"}
+    await twice_async(switch, refused, may_differ=late, may_grow={"told": "the test's"})
+    copy.delay_s = 0
+    await switch.carry_out()
+    assert (relay.told[-1][1], copy.adopted) == ("new", {OWNER: 70})
+
+
+class NotingTarget(Taking):
+    def __init__(self):
+        self.requests = []
+
+    async def exchange_all(self, requests):
+        self.requests += requests
+        await super().exchange_all(requests)
+
+    def take(self, opcode):
+        taken, self.requests = self.requests, []
+        return [each.request for each in taken if each.opcode == opcode]
+
+
+async def test_the_copy_deletes_children_first_and_forgets_them(servers):
+    async with servers.connect() as zk:
+        target = NotingTarget()
+        copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
+        await copy.look()
+
+        async def create_and_delete(copy):
+            await zk.create("/a/b", makepath=True)
+            await copy.catch_up()
+            await zk.delete("/a", recursive=True)
+            await copy.catch_up()
+            return [each.path for each in target.take(OpCode.DELETE)]
+
+        world = dict.fromkeys(("_source", "_target", "_feed"), "the client has its own episodes")
+        latest = dict.fromkeys(("Copy.zxid", "last_changed"), "of the last transfer")
+        deleted = await twice_async(copy, create_and_delete, may_differ=latest, may_grow=world)
+        assert deleted == ["/a/b", "/a"]
+
+
+async def test_a_znode_that_is_created_again_is_copied_with_its_new_acl(servers):
+    async with servers.connect() as zk:
+        target, acl = NotingTarget(), Acl(Permission.READ, Id("world", "anyone"))
+        copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
+        await zk.create("/a")
+        await copy.look()
+        await zk.delete("/a")
+        await zk.create("/a", acl=[acl])
+        await copy.catch_up()
+        assert [each.acl for each in target.take(OpCode.PLACE) if each.path == "/a"][-1] == (acl,)
+
+
+@pytest.mark.parametrize("last", ["CREA", "DELE", "SETD", "SETA", "MULT", "RECO", "GETD", "PING"])
+def test_each_kind_of_write_marks_a_client_as_writing(last):
+    (found,) = connections_in(f" /10.0.0.5:4100[1](queued=0,sid=0x1a,lop={last},est=1)\n")
+    assert found.has_written == (last not in ("GETD", "PING"))
