@@ -86,7 +86,7 @@ def ask(replica, number, client=1):
 def taken(replica, client=1):
     """Take a whole backup; how many pieces it had."""
     reading, number = BackupReader(), 0
-    while not reading.is_whole:
+    while not reading.is_complete:
         reading.take(ask(replica, number, client))
         number += 1
     return number
