@@ -117,8 +117,7 @@ class Changes:
         have seen that change answered, or the leader may have begun it. If that change has removed
         this leader, the request goes back to be sent to the next one.
         """
-        newest = self._node.configuration
-        if newest is not None and applied_index < newest.index <= self._node.commit_index:
+        if applied_index < self._newest.index <= self._node.commit_index:
             return  # the state lacks the version that a request is checked against
         version, levels = machine.configuration_version, {}
         if machine.settings.format_level < SEVENTH_RULES:
@@ -136,6 +135,12 @@ class Changes:
                 return
             self._asked.popleft()
             yield replica, self._answer(request, now_ms, version, levels)
+
+    @property
+    def _newest(self) -> Configuration:
+        """The newest configuration in the log, even if it is uncommitted."""
+        assert self._node.configuration is not None, "a leader has a configuration"
+        return self._node.configuration
 
     @property
     def _is_removed(self) -> bool:
@@ -166,9 +171,7 @@ class Changes:
     ) -> ChangeReply:
         """The same for coord's own clients, which get the reason of a refusal, and dry runs."""
         asked, _ = jute.decode(AlterRequest, request.request)
-        before = self._node.configuration
-        assert before is not None, "a leader has a configuration"
-        after = before
+        before = after = self._newest
         index, refusal, is_busy = 0, "", False
         try:
             if heir := _HEIR.fullmatch(asked.wanted.joining or ""):
@@ -189,8 +192,6 @@ class Changes:
         self, wanted: ReconfigRequest, version: int, levels: Mapping[int, int], *, forgives: bool
     ) -> Configuration:
         """Return the configuration to propose; raises _RefusedError."""
-        now = self._node.configuration
-        assert now is not None, "a leader has a configuration"
         if any(levels.values()):
             raise _RefusedError(ReconfigDisabled, "a member still runs the first release")
         if wanted.config_id not in (-1, version):
@@ -198,7 +199,7 @@ class Changes:
         if not self._node.may_change:
             raise _RefusedError(ReconfigInProgress, "another change is not over yet")
         try:
-            changed = next_configuration(now, wanted, self._disks(), forgives=forgives)
+            changed = next_configuration(self._newest, wanted, self._disks(), forgives=forgives)
         except WrongChangeError as error:
             raise _RefusedError(BadArguments, str(error)) from None
         if away := [m.id for m in changed.members if m.id in levels]:
@@ -234,8 +235,7 @@ class Changes:
         disk_id = self._disks().get(heir, 0)
         if not membership.counts(heir, disk_id):
             raise _RefusedError(NewConfigNoQuorum, f"replica {heir} does not follow, or is behind")
-        now = self._node.configuration
-        if now is not None and (reason := self._why_no_election(now)):
+        if reason := self._why_no_election(self._newest):
             raise _RefusedError(NewConfigNoQuorum, reason)
         if not is_trial:
             self._tell(f"replica {heir} will take over as leader: a client asked for it")
@@ -266,8 +266,8 @@ class Changes:
         )
 
     def _propose(self, configuration: Configuration) -> int:
-        now = self._node.configuration
-        if now is not None and configuration == now.alone:
+        now = self._newest
+        if configuration == now.alone:
             return now.index
         index = self._node.change(configuration)
         voters = ", ".join(map(str, configuration.voters()))
@@ -293,8 +293,7 @@ class Changes:
             return
         self._looked_ms = now_ms
         self._note_disks(now_ms)
-        node = self._node
-        if level < SEVENTH_RULES or not node.may_change or node.configuration is None:
+        if level < SEVENTH_RULES or not self._node.may_change:
             return
         steady = {
             replica: disk_id
@@ -302,14 +301,14 @@ class Changes:
             if now_ms - self._heard[replica][1]
             >= (RIVAL_STEADY_MS if self._links.rivals.get(replica) == disk_id else STEADY_MS)
         }
-        wanted = promoted(node.configuration, self._disks())
+        wanted = promoted(self._newest, self._disks())
         if wanted is None and self._settings.readmits:
-            wanted = readmitted(node.configuration, steady)
+            wanted = readmitted(self._newest, steady)
         if wanted is not None:
             self._attempt(wanted)
         elif self._placed:
             places = {n: (w.peer_address, w.client_address) for n, w in self._placed.items()}
-            wanted = moved(node.configuration, places)
+            wanted = moved(self._newest, places)
             if wanted is not None and self._attempt(wanted):
                 self._placed.clear()
 
@@ -319,9 +318,8 @@ class Changes:
         Each member names its level in its Hello. The new level applies from its entry on, at every
         replica. There is no way back: a release that does not know the level exits with one line.
         """
-        node = self._node
-        configuration = node.configuration  # the newest in the log, even if uncommitted
-        if configuration is None or not node.may_change:
+        node, configuration = self._node, self._newest
+        if not node.may_change:
             return
         settings = jute.decode_all(Settings, configuration.settings)
         level = min([FORMAT_LEVEL, *self._levels().values()])
@@ -369,9 +367,7 @@ class Changes:
 
         A replica that was removed and added again at once may be about to exit.
         """
-        now = self._node.configuration
-        if now is None:
-            return {}
+        now = self._newest
         least = max(now.index, self._node.last_index - BEHIND_MAX)
         return {
             peer.peer: peer.disk_id

@@ -22,7 +22,7 @@ Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
 
 @frozen(kw_only=True)
 class ClientLimits:
-    """What a replica allows its clients. A limit of 0 means no limit."""
+    """What a replica allows its clients. Where a limit is 0 by default, 0 means no limit."""
 
     session_timeouts_ms: tuple[int, int] | None = None
     """The shortest and the longest; None: 2 and 20 ticks, as in ZooKeeper."""
