@@ -87,3 +87,14 @@ def test_a_file_that_cannot_work_is_refused(keys, fault):
     file = {"id": 1, "data_dir": "/d", "replicas": replicas, "admin_address": "127.0.0.1:3"}
     with pytest.raises(ConfigError, match=fault):
         structure(file | keys)
+
+
+def test_a_znode_that_was_created_again_is_not_the_one_that_was_seen():
+    stage = QueueStage()
+    tree = stage.visitor.console.tree(b"")
+    seen = tree.znode("/q", "")["revision"]
+    assert status_of(editing.unchanged, tree, b"/q", seen) == 200
+    stage.leave("/q")
+    assert status_of(editing.unchanged, tree, b"/q", seen) == 409
+    stage.create("/q")
+    assert {status_of(editing.unchanged, tree, b"/q", each) for each in (seen, "")} == {409}

@@ -109,3 +109,11 @@ def test_the_leader_keeps_the_greatest_lag_of_a_follower(three):
     with three.stuck_disk(slow):
         samples = sampled(three, past, 6, lambda: client.set("/", b""))
     assert samples[0][4] >= 4
+    assert sampled(three, past, 12, lambda: client.get("/"))[-1][4] == 0
+
+
+def test_a_replica_that_is_cut_off_shows_how_far_it_lags(three):
+    own, newer = three.leader, {"coord_commit_index": "1000"}
+    rows = {each: row(three, each) | newer for each in three.followers}
+    shown = shown_at(three, own, rows)
+    assert shown["members"][own - 1]["lag"] == 1000 - three[own].replica.applied.index

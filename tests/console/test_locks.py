@@ -1,9 +1,12 @@
 """Who holds what, and since when: on a replica in memory, whose time the tests control."""
 
+from functools import partial
+
 import pytest
 
-from coord.console import departures
+from coord.console import contenders, departures
 from coord.console.departures import HoldDates
+from coord.operations.machine import StateMachine
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, DeleteRequest
 from tests.console.test_pages import BOBS, Visitor, console
@@ -180,3 +183,37 @@ def test_an_emptied_queue_leaves_nothing_behind(stage):
 
     world = dict.fromkeys(("_replica", "_machine"), "the replica goes on")
     twice(HoldDates(stage.ensemble[1].replica), episode, may_grow=world)
+
+
+def test_a_client_that_waits_in_the_door_without_a_lease_does_not_own_the_newest(stage):
+    stage.create("/q/locks")
+    stage.create("/q/leases")
+    door, _next = (stage.join(f"{UUID}-lock-", "/q/locks") for _ in range(2))
+    stage.join(f"{UUID}-lease-", "/q/leases")
+    stage.leave(door)
+    assert stage.ages() == [(True, 0, 0), (False, 0, 0)]
+
+
+def test_a_writer_of_curator_that_also_reads_holds_both(stage):
+    writer = stage.join(f"{UUID}-__WRIT__")
+    stage.create(writer.replace("WRIT", "READ"), flags=1)
+    stage.join(f"{UUID}-__READ__")
+    assert [holds for holds, *_age in stage.ages()] == [True, True, False]
+
+
+def test_a_queue_that_is_too_long_to_list_names_no_holder(stage, monkeypatch):
+    monkeypatch.setattr(contenders, "first_names", partial(contenders.first_names, count=2))
+    for _ in range(3):
+        stage.join()
+    queue = stage.queue()
+    assert (queue["is_complete"], queue["contenders"]) == (False, [])
+
+
+def test_a_hold_that_came_with_a_snapshot_has_bounds(stage):
+    first, _second = stage.join(), stage.join()
+    stage.wait(5)
+    replica = stage.ensemble[1].replica
+    stage.leave(first)
+    replica.clients.deletions.clear()  # a snapshot brings the state without its deletes
+    replica.machine = StateMachine(replica.machine.store)
+    assert stage.ages() == [(True, 0, 5)]

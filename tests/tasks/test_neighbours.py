@@ -102,3 +102,12 @@ async def test_clients_are_known_only_while_their_replica_lists_them(nursery, mo
         answering.answers = {"cons": answer}
         await neighbours.ask_for_clients()
         assert (neighbours.answers.clients, neighbours.answers.unlisted) == (clients, unlisted)
+
+
+async def test_a_replica_gets_tell_again_after_its_upgrade(nursery, mock_clock):
+    neighbours = await neighbours_of(answering := Answering(mntr=ROW), nursery)
+    for _ in range(3):
+        await neighbours.ask_for_rows()
+        answering.answers["tell"] = ROW
+        mock_clock.jump(0.6 * module.TELL_AGAIN_S)
+    assert answering.asked == ["tell", "mntr", "mntr", "tell"]
