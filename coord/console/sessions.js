@@ -15,7 +15,7 @@ export async function draw(root) {
       el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
     unlisted(told),
     told.sessions.length > 0 && el("section", { class: "card" },
-      table(["Session", "Client", "Timeout#", "Requests#", "Ephemeral znodes"], told.sessions.map((each) => [{ "data-key": each.id },
+      table(["Session", "Client", "Timeout#", "Requests#", "Ephemerals"], told.sessions.map((each) => [{ "data-key": each.id },
         el("span", { class: "path" }, each.id), client(each, told),
         each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests), owned(each)]))),
     rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}`),

@@ -7,6 +7,7 @@ export const title = "Tree";
 export const everyMs = 2000;
 
 const SEARCH_MS = 55000; // an answer may list millions of names; the replica gives up after 60 s
+const NARROW = matchMedia("(max-width: 64rem)");
 const FORMS = ["JSON", "Text", "Hex"];
 let form = null; // chosen by the user; null: what fits the data
 let shownPath = null;
@@ -26,6 +27,7 @@ const child = (path, name) => `${path === "/" ? "" : path}/${name}`;
 
 export async function draw(root, rest, again) {
   const path = pathIn(rest);
+  NARROW.onchange = again;
   if (path !== shownPath) {
     shownPath = path;
     pages = [""];
@@ -180,7 +182,7 @@ const parsed = (text) => {
 
 function hex(data) {
   const lines = [];
-  const width = innerWidth < 720 ? 8 : 16;
+  const width = NARROW.matches ? 8 : 16;
   for (let at = 0; at < data.length; at += width) {
     const line = [...data.subarray(at, at + width)];
     lines.push(`${at.toString(16).padStart(4, "0")}  ${line.map((byte) => byte.toString(16).padStart(2, "0")).join(" ").padEnd(3 * width - 1)}  ${
