@@ -342,5 +342,5 @@ def test_curator_sorts_the_names_that_it_does_not_know_behind_every_number(table
 
 def test_nobody_takes_the_guard_for_a_contender():
     assert not any(layout.parse(GUARD) for layout in SEEN.values())
-    assert contender(GUARD) is None
+    assert contender(GUARD.encode()) is None
     assert GUARD.rpartition("-")[2].rpartition("__")[2] == GUARD, "Go's error shows all of it"

@@ -165,7 +165,7 @@ def test_a_running_replica_needs_no_file_of_the_package(tmp_path):
 
 FAULTY = """
 from coord.cli.main import main
-from coord.console import pages
+from coord.console import locks
 from coord.status import admin_pages, four_letter_words
 
 def at_once(*_):
@@ -176,7 +176,7 @@ def later(*_):
     raise ImportError("later")
 
 four_letter_words.WORDS["envi"] = admin_pages.metrics = at_once
-four_letter_words.SLICED["dump"] = pages.queues = later
+four_letter_words.SLICED["dump"] = locks.LockView.queues = later
 main()
 """
 
