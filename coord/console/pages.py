@@ -36,11 +36,13 @@ SCRIPTS: Final = [
     "locks",
     "sessions",
     "simulator",
+    "stage",
     "timeline",
     "tree",
 ]
 FILES: Final = {
     "": ("console.html", "text/html; charset=utf-8"),
+    "/simulator.css": ("simulator.css", "text/css; charset=utf-8"),
     "/console.css": ("console.css", "text/css; charset=utf-8"),
     **{f"/{name}.js": (f"{name}.js", "text/javascript; charset=utf-8") for name in SCRIPTS},
 }

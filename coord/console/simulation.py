@@ -1,310 +1,340 @@
-"""An ensemble that one can watch: the consensus that serves, on a network that takes its time.
+"""Runs the real consensus code on a simulated clock, network and disks.
 
-Only time, network and disks are simulated. Messages take about 0.1 s, so that people can follow
-them; heartbeats and elections are slower by as much. What happens is told as it happened: messages,
-with when they left and come; how a replica changed; and what that means, in a sentence.
+A run depends only on its voters, its quorum system, its random numbers and its acts. The replica
+around each node is reduced to two jobs: it passes its clients' writes on, and as the leader it
+readmits a replica that has a new disk.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from string import ascii_uppercase
 from typing import Any, Final
 
 import attrs
 
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.effects import Persist
-from coord.consensus.epochs import owner_of
+from coord.consensus.leader import ChangeRefusedError
+from coord.consensus.log import LogEntry
 from coord.consensus.messages import Message
 from coord.consensus.node import Node
 from coord.consensus.role import RoleName
 from coord.consensus.settings import NodeSettings, Recovered
-from coord.quorums.tolerance import named
+from coord.console.recording import Flight, ForwardedWrite, RunRecording, entry_name
 from coord.virtual.disk import MemoryDisk
 from coord.virtual.node_driver import NodeDriver
-from coord.virtual.timeline import Timeline
+from coord.virtual.timeline import OrderedChannel, Timeline
 
-HEARTBEAT_MS: Final = 1000
-ELECTION_MS: Final = 2500
-TICK_MS: Final = HEARTBEAT_MS // 4
-"""A node that hears nothing of the time for much longer takes itself for one that stood still."""
-TRAVEL_MS: Final = (70, 110)
-"""How long a message takes, from and to."""
-DISK_MS: Final = 30
-EVENTS_MAX: Final = 300
-"""Handled in one go: some milliseconds."""
-ENTRIES_MAX: Final = 500
-"""In the log of one run."""
-TAIL: Final = 8
-"""Entries at the end of a log that are shown."""
+HEARTBEAT_MS: Final = 100
+ELECTION_MS: Final = 250
+TICK_MS: Final = HEARTBEAT_MS // 2
+"""A node that gets no tick for half of ELECTION_MS concludes that it was paused."""
+TRAVEL_MS: Final = (8, 13)
+"""The shortest and the longest time that a message takes."""
+DISK_MS: Final = 4
+READMIT_MS: Final = 150
+"""After its start, a replica with a new disk stays without a vote for at least this time."""
+VERBS: Final = ("write", "kill", "start", "cut", "join", "wipe")
 
 Draw = Callable[[int, int], int]
 """Returns a random number of a range, both ends included."""
 
 
 class SimulatedReplica(NodeDriver):
-    """One replica: its disk, and its node while it runs."""
+    """One process of a replica: its node, and the writes that wait there."""
 
-    def __init__(self, voters: "SimulatedVoters", settings: NodeSettings) -> None:
+    def __init__(self, run: "SimulatedVoters", settings: NodeSettings, draw: Draw) -> None:
         super().__init__()
-        self.settings = settings
-        self.log = MemoryDisk(settings.disk_id)
-        self.node: Node | None = None
-        self._voters = voters
-        self.ticked_ms = 0
-        """When it was last told the time."""
-        self.shown: dict[str, Any] = {}
-        """As it was told last."""
+        self.id = settings.id
+        self._run = run
+        self._disk = disk = run.disks[self.id]
+        self.log = MemoryDisk(disk.disk_id)
+        """The disk as it will be when all writes are durable."""
+        self.log.hard, self.log.entries = disk.hard, list(disk.entries)
+        self.node = Node(settings, Recovered(hard=disk.hard), disk, draw, run.now_ms)
+        self.started_ms = self._ticked_ms = run.now_ms
+        self._pending: dict[str, tuple[object, int]] = {}
+        """For each write of its clients: by which route it was last sent, and when."""
+        self._forwarded: dict[str, None] = {}
+        """The writes that it is to propose as the leader."""
 
     @property
-    def wake_ms(self) -> int:
-        """When it is to be told the time, if nothing else happens before."""
-        assert self.node is not None, "one that is down sleeps on"
-        return min(self.node.deadline_ms, self.ticked_ms + TICK_MS)
+    def is_due(self) -> bool:
+        """Whether the node needs a tick now."""
+        return self._run.now_ms >= min(self.node.deadline_ms, self._ticked_ms + TICK_MS)
+
+    def input(self, call: Callable[..., object] | None = None, *arguments: Any) -> None:
+        """Tick the node, make one call, and carry out all that follows."""
+        node, run = self.node, self._run
+        self._ticked_ms = run.now_ms
+        node.tick(run.now_ms)
+        if call is not None:
+            call(*arguments)
+        self._perform()
+        node.allow_windows()
+        if node.role is RoleName.LEADER and call is None:
+            self._readmit()
+        if self._pending or self._forwarded:
+            self._pass_writes_on()
+        self._perform()
+        run.note(self.id)
+
+    def accept(self, name: str) -> None:
+        """Take a write from a client."""
+        self._pending[name] = None, 0
+
+    def receive(self, sender: int, message: Message | ForwardedWrite) -> None:
+        """Take a message from a peer."""
+        if isinstance(message, ForwardedWrite):
+            self._forwarded[message.name] = None
+        else:
+            self.node.receive(sender, message)
+
+    def connect(self, peer: "SimulatedReplica") -> None:
+        """Tell the node of a new link."""
+        self.node.connected(peer.id, peer.log.disk_id, counts=True, belongs=peer.node.ensemble != 0)
+
+    def _perform(self) -> None:
+        for _effects in self.perform(self.node):
+            pass  # no state machine applies the entries
+
+    def _pass_writes_on(self) -> None:
+        """Send a write again for each new leader or window, and after a timeout."""
+        node, now_ms = self.node, self._run.now_ms
+        logged = {entry_name(entry): entry.index for entry in self.log.entries[: node.last_index]}
+        route = node.epoch, node.window
+        for name, (sent_by, sent_ms) in list(self._pending.items()):
+            is_due = sent_by != route or now_ms - sent_ms > ELECTION_MS
+            if name in logged:
+                if logged[name] <= node.commit_index:
+                    del self._pending[name]
+                    self._run.answer(self.id, name)
+            elif is_due and self._dispatch(name):
+                self._pending[name] = route, now_ms
+        for name in list(self._forwarded):
+            if name in logged or node.role is not RoleName.LEADER:
+                del self._forwarded[name]
+            elif node.want_log() and node.can_propose:
+                node.propose(name.encode())
+                del self._forwarded[name]
+
+    def _dispatch(self, name: str) -> bool:
+        """Offer a write to all voters, or forward it to the leader; False if it must wait."""
+        node = self.node
+        if node.leader is None or not node.established or (node.window and not node.can_offer):
+            return False
+        if node.window:
+            node.offer(name.encode())
+        elif node.leader == self.id:
+            self._forwarded[name] = None
+        else:
+            self._run.send(self.id, node.leader, ForwardedWrite(name))
+        return True
+
+    def _readmit(self) -> None:
+        """Propose a configuration with the new disk of a replica that has caught up."""
+        node, run = self.node, self._run
+        for peer in node.peers:
+            replica, now = run.running.get(peer.peer), node.configuration
+            if peer.counts or replica is None or replica.log.disk_id != peer.disk_id:
+                continue
+            is_steady = run.now_ms - replica.started_ms >= READMIT_MS
+            has_caught_up = peer.stored >= node.commit_index
+            if now and is_steady and has_caught_up and node.may_change and node.want_log():
+                members = tuple(
+                    attrs.evolve(member, disk_id=peer.disk_id) if member.id == peer.peer else member
+                    for member in now.members
+                )
+                with suppress(ChangeRefusedError):  # too few voters answer: a later tick retries
+                    node.change(attrs.evolve(now.alone, members=members))
 
     def _write(self, persist: Persist) -> None:
-        self._voters.timeline.after(DISK_MS, self._voters.store, self, self.node, persist)
+        self.log.store(persist)
+        self._run.timeline.after(DISK_MS, self._stored, persist)
+
+    def _stored(self, persist: Persist) -> None:
+        if self._run.running.get(self.id) is self:
+            self._disk.store(persist)
+            self.release(persist.number)
+            self.input(self.node.stored, persist.number)
 
     def _send(self, peer: int, message: Message) -> None:
-        self._voters.send(self, peer, message)
-
-
-@attrs.define
-class Told:
-    """What has happened since the last look."""
-
-    messages: list[dict[str, Any]] = attrs.field(factory=list)
-    changes: list[dict[str, Any]] = attrs.field(factory=list)
-    sentences: list[dict[str, Any]] = attrs.field(factory=list)
+        self._run.send(self.id, peer, message)
 
 
 class SimulatedVoters:
-    """Some voters with a quorum system, all of them just started."""
+    """One run: voters that start with empty disks at time 0, and the acts that befall them."""
 
     def __init__(self, voters: int, quorums: str, draw: Draw) -> None:
         self.timeline = Timeline()
+        self.ids = range(1, voters + 1)
+        self.disks = {number: MemoryDisk(number) for number in self.ids}
+        self.running: dict[int, SimulatedReplica] = {}
+        self.recording = RunRecording(self.timeline, self.disks)
+        self.acts: list[tuple[int, str, int]] = []
+        """Time, verb and replica."""
+        self.answered: set[str] = set()
+        """The writes whose clients know that they are committed."""
         self._draw = draw
-        self._cut: set[int] = set()
-        """The replicas that the network does not reach."""
-        self._told = Told()
-        ids = range(1, voters + 1)
-        members = tuple(EnsembleMember(n, 0, MemberRole.VOTER, f"replica:{n}", "") for n in ids)
-        self.replicas = {
-            n: SimulatedReplica(
-                self,
-                NodeSettings(
-                    id=n,
-                    disk_id=n,
-                    members=members,
-                    quorums=quorums,
-                    heartbeat_ms=HEARTBEAT_MS,
-                    election_ms=ELECTION_MS,
-                ),
-            )
-            for n in ids
-        }
-        for n in ids:
-            self.start(n)
+        self._quorums = quorums
+        self._isolated: set[int] = set()
+        self._links: dict[tuple[int, int], OrderedChannel] = {}
+        self._flying: set[Flight] = set()
+        self._writes = 0
 
     @property
     def now_ms(self) -> int:
         """The time of this run."""
         return self.timeline.now_ms
 
-    def take(self) -> dict[str, Any]:
-        """Return what has happened since the last look, and who is cut off."""
-        told, self._told = self._told, Told()
-        return {
-            "now": self.now_ms,
-            "cut": sorted(self._cut),
-            **attrs.asdict(told, recurse=False),
-        }
+    @property
+    def leader(self) -> int:
+        """The established leader of the latest epoch; 0 for none."""
+        nodes = [(each.node, number) for number, each in self.running.items()]
+        leaders = [(n.epoch, number) for n, number in nodes if n.established and n.leader == number]
+        return max(leaders, default=(0, 0))[1]
 
-    def run(self, duration_ms: int) -> None:
-        """Let this time pass; less where very much happens."""
+    def entries(self, number: int) -> list[LogEntry]:
+        """Return the log and the votes of a replica, durable or not."""
+        return (self.running[number].log if number in self.running else self.disks[number]).entries
+
+    def after(self, duration_ms: int) -> Callable[[], bool]:
+        """Return a condition that holds once this time has passed."""
         until_ms = self.now_ms + duration_ms
-        for _ in range(EVENTS_MAX):
-            wakes = [(r.wake_ms, n) for n, r in self.replicas.items() if r.node is not None]
-            wake_ms, number = min(wakes, default=(until_ms + 1, 0))
-            if self.timeline.next_time <= min(wake_ms, until_ms):
-                self.timeline.run_next()
-            elif wake_ms <= until_ms:
-                self.timeline.now = max(self.now_ms, wake_ms)
-                self._input(self.replicas[number], Node.tick, self.now_ms)
-            else:
-                self.timeline.now = until_ms
-                return
+        return lambda: self.now_ms >= until_ms
 
-    # What people do.
+    def boot(self) -> Iterator[None]:
+        """Start all replicas, and yield after each."""
+        for number in self.ids:
+            self._launch(number)
+            yield
 
-    def start(self, number: int) -> None:
-        """Start a replica that is down, with what its disk holds."""
-        replica = self.replicas[number]
-        if replica.node is not None:
+    def advance(self) -> Iterator[None]:
+        """Let 1 ms pass, and yield after each event."""
+        timeline = self.timeline
+        timeline.now += 1
+        while timeline.next_time <= timeline.now:
+            timeline.run_next()
+            yield
+        for replica in self.running.values():
+            if replica.is_due:
+                replica.input()
+                yield
+
+    def do(self, verb: str, *numbers: int) -> None:
+        """Apply one of VERBS to some replicas."""
+        for number in numbers:
+            self.acts.append((self.now_ms, verb, number))
+            getattr(self, f"_{verb}")(number)
+            self.note(number)
+
+    def note(self, number: int) -> None:
+        """Record the state of a replica."""
+        node = self.running[number].node if number in self.running else None
+        self.recording.note(number, node, self.entries(number), is_cut=number in self._isolated)
+
+    def answer(self, number: int, name: str) -> None:
+        """Record that a client has learned of its write's commit."""
+        self.answered.add(name)
+        self.note(number)
+        self.recording.say(f"Replica {number} tells its client that {name} is committed.")
+
+    def send(self, sender: int, peer: int, message: Message | ForwardedWrite) -> None:
+        """Put a message on its way, if the two replicas have a link."""
+        if (link := self._links.get((sender, peer))) is None:
             return
-        recovered = Recovered(hard=replica.log.hard)
-        node = Node(replica.settings, recovered, replica.log, self._draw, self.now_ms)
-        replica.node, replica.waiting = node, []
-        self._say(f"Replica {number} starts.")
-        self._note(replica)
-        for other in self.replicas:
-            self._connect(number, other)
+        is_lost = bool(self._isolated & {sender, peer})
+        comes_ms = max(self.now_ms + self._draw(*TRAVEL_MS), int(link.last_arrival))
+        flight = self.recording.flight(sender, peer, message, comes_ms, is_lost=is_lost)
+        if not is_lost:
+            self._flying.add(flight)
+            link.carry(comes_ms - self.now_ms, self._arrive, flight, message)
 
-    def kill(self, number: int) -> None:
-        """End a replica: what is not on its disk is lost, and its peers see that it is gone."""
-        replica = self.replicas[number]
-        if replica.node is None:
+    def _arrive(self, flight: Flight, message: Message | ForwardedWrite) -> None:
+        if flight in self._flying:
+            self._flying.remove(flight)
+            replica = self.running[flight.receiver]
+            replica.input(replica.receive, flight.sender, message)
+
+    # The verbs
+
+    def _write(self, number: int) -> None:
+        if (replica := self.running.get(number)) is None:
+            self.recording.say(f"A client cannot write at replica {number}, which is down.")
             return
-        replica.node = None
-        self._say(f"Replica {number} is killed.")
-        self._note(replica)
-        for other in self.replicas:
-            if self._reaches(number, other):
-                self._lose(other, number)
+        lap, letter = divmod(self._writes, len(ascii_uppercase))
+        name = f"{ascii_uppercase[letter]}{lap or ''}"
+        self._writes += 1
+        self.recording.say(f"A client sends write {name} to replica {number}.")
+        replica.input(replica.accept, name)
 
-    def cut(self, number: int) -> None:
-        """Let nothing pass between a replica and the others; nobody is told."""
-        self._cut.add(number)
-        self._say(f"The network of replica {number} is cut.")
+    def _kill(self, number: int) -> None:
+        if self.running.pop(number, None) is not None:
+            self.recording.say(f"Replica {number} is killed.")
+            self._lose_messages(number)
+            if number not in self._isolated:
+                self._unlink(number)
 
-    def join(self, number: int) -> None:
-        """Mend what `cut` did: the links are made anew."""
-        self._say(f"The network of replica {number} is whole again.")
-        self._cut.discard(number)
-        for other in self.replicas:
-            if other != number and self._reaches(number, other):
-                self._lose(number, other)
-                self._lose(other, number)
-                self._connect(number, other)
+    def _start(self, number: int) -> None:
+        if number not in self.running:
+            self.recording.say(f"Replica {number} starts.")
+            self._launch(number)
 
-    def write(self, _number: int = 0) -> None:
-        """Have a client write something."""
-        leaders = [r for r in self.replicas.values() if r.node is not None and r.node.can_propose]
-        if not leaders:
-            self._say("A client wants to write, and nobody takes it.")
-            return
-        leader = max(leaders, key=lambda r: r.node.epoch if r.node is not None else 0)
-        if leader.log.last_index < ENTRIES_MAX:
-            self._input(leader, Node.propose, b"x")
-        else:
-            self._say("The logs of this run are full.")
+    def _cut(self, number: int) -> None:
+        """Drop all messages to and from a replica. No replica sees a link close."""
+        if number not in self._isolated:
+            self.recording.say(f"Replica {number} is cut off from the network.")
+            self._isolated.add(number)
+            self._lose_messages(number)
 
-    # What follows.
+    def _join(self, number: int) -> None:
+        if number in self._isolated:
+            self.recording.say(f"Replica {number} is on the network again.")
+            self._isolated.remove(number)
+            self._link(number)
 
-    def _reaches(self, one: int, other: int) -> bool:
-        return not self._cut & {one, other}
+    def _wipe(self, number: int) -> None:
+        self._kill(number)
+        self.disks[number] = MemoryDisk(max(disk.disk_id for disk in self.disks.values()) + 1)
+        self.recording.say(f"Replica {number} gets a new, empty disk.")
 
-    def _connect(self, one: int, other: int) -> None:
-        """Link two replicas that run and can reach each other."""
-        nodes = [self.replicas[each].node for each in (one, other)]
-        if one == other or None in nodes or not self._reaches(one, other):
-            return
-        for replica, peer in ((one, other), (other, one)):
-            self._input(self.replicas[replica], Node.connected, peer, peer, counts=True)
+    # Processes and links
 
-    def _lose(self, number: int, peer: int) -> None:
-        """Let a replica, if it runs, see that its link to another one is gone."""
-        replica = self.replicas[number]
-        if replica.node is not None:
-            self._input(replica, Node.disconnected, peer)
-
-    def _input(
-        self, replica: SimulatedReplica, verb: Callable[..., object], *arguments: Any, **more: Any
-    ) -> None:
-        """Give a node its time and one input, and do what it asks for."""
-        node = replica.node
-        assert node is not None, "only one that runs hears anything"
-        replica.ticked_ms = self.now_ms
-        if verb != Node.tick:
-            node.tick(self.now_ms)
-        verb(node, *arguments, **more)
-        for _effects in replica.perform(node):
-            pass  # no state machine applies the entries
-        self._note(replica)
-
-    def store(self, replica: SimulatedReplica, node: Node, persist: Persist) -> None:
-        """Complete a write of a node."""
-        if replica.node is not node:
-            return  # it was killed meanwhile
-        replica.log.store(persist)
-        replica.release(persist.number)
-        self._input(replica, Node.stored, persist.number)
-
-    def send(self, replica: SimulatedReplica, peer: int, message: Message) -> None:
-        """Put a message on its way, and record it."""
-        sender, receiver = replica.settings.id, self.replicas[peer]
-        node = receiver.node
-        travel_ms = self._draw(*TRAVEL_MS)
-        self._told.messages.append(
-            {
-                "from": sender,
-                "to": peer,
-                "left": self.now_ms,
-                "comes": self.now_ms + travel_ms,
-                "kind": type(message).__name__,
-                "is_lost": node is None or not self._reaches(sender, peer),
-            }
+    def _launch(self, number: int) -> None:
+        settings = NodeSettings(
+            id=number,
+            disk_id=self.disks[number].disk_id,
+            members=tuple(EnsembleMember(n, 0, MemberRole.VOTER, f"r{n}:1", "") for n in self.ids),
+            quorums=self._quorums,
+            heartbeat_ms=HEARTBEAT_MS,
+            election_ms=ELECTION_MS,
         )
+        self.running[number] = SimulatedReplica(self, settings, self._draw)
+        self.note(number)
+        if number not in self._isolated:
+            self._link(number)
 
-        def arrive() -> None:
-            if node is not None and receiver.node is node and self._reaches(sender, peer):
-                self._input(receiver, Node.receive, sender, message)
+    def _lose_messages(self, number: int) -> None:
+        for flight in [each for each in self._flying if number in (each.sender, each.receiver)]:
+            flight.ends_ms = self.now_ms
+            self._flying.remove(flight)
 
-        self.timeline.after(travel_ms, arrive)
+    def _unlink(self, number: int) -> None:
+        """Close the links between a replica and the peers that are on the network."""
+        for peer in self.ids:
+            if peer not in self._isolated and self._links.pop((number, peer), None) is not None:
+                del self._links[peer, number]
+                for end, other in ((peer, number), (number, peer)):
+                    if (replica := self.running.get(end)) is not None:
+                        replica.input(replica.node.disconnected, other)
 
-    # What is told.
-
-    def _say(self, text: str) -> None:
-        self._told.sentences.append({"at": self.now_ms, "text": text})
-
-    def _note(self, replica: SimulatedReplica) -> None:
-        """Tell how a replica is, if that has changed."""
-        before, now = replica.shown, _shown(replica)
-        if now != before:
-            replica.shown = now
-            self._told.changes.append({"at": self.now_ms, **now})
-            if replica.node is not None and before:
-                for text in self._sentences(replica, replica.node, before):
-                    self._say(text)
-
-    def _sentences(
-        self, replica: SimulatedReplica, node: Node, before: dict[str, Any]
-    ) -> list[str]:
-        """What a change means."""
-        number, now, found = replica.settings.id, replica.shown, []
-        epoch, owner = node.epoch >> 16, owner_of(node.epoch)
-        if now["promised"] != before.get("promised") and owner != number:
-            found.append(f"Replica {number} promises epoch {epoch} to replica {owner}.")
-        if now["role"] != before["role"]:
-            if node.role is RoleName.CANDIDATE:
-                found.append(f"Replica {number} stands for epoch {epoch}.")
-            elif node.role is RoleName.LEADER:
-                found.append(f"Replica {number} has an election quorum: it leads epoch {epoch}.")
-            elif before["role"] == "leader":
-                found.append(f"Replica {number} leads no more.")
-        if node.role is RoleName.LEADER and now["committed"] > before["committed"]:
-            stored = {peer.peer: peer.stored for peer in node.peers}
-            stored[number] = node.durable_index
-            have = [peer for peer, at in sorted(stored.items()) if at >= node.commit_index]
-            why = f"{named(have)} {'have' if len(have) > 1 else 'has'} stored it" if have else ""
-            why = why or "a replica knew it from the leader before"
-            found.append(f"Entry {node.commit_index} is committed: {why}.")
-        return found
-
-
-def _shown(replica: SimulatedReplica) -> dict[str, Any]:
-    """How a replica is drawn."""
-    node, log = replica.node, replica.log
-    last = log.last_index if node is None else node.last_index
-    epochs = {} if node is None else dict(node.newest_uncommitted(TAIL))
-    first = max(1, last - TAIL + 1)
-    if first <= log.last_index:
-        stored = log.read(first, min(last, log.last_index), 1 << 20)
-        epochs = {entry.index: entry.epoch for entry in stored} | epochs
-    return {
-        "id": replica.settings.id,
-        "role": "down" if node is None else node.role.value,
-        "is_established": node is not None and node.established,
-        "promised": log.hard.promised if node is None else node.epoch,
-        "committed": log.hard.commit_index if node is None else node.commit_index,
-        "stored": log.last_index,
-        "log": [[index, epochs.get(index, 0) >> 16] for index in range(first, last + 1)],
-    }
+    def _link(self, number: int) -> None:
+        """Give a replica new links to the running peers that are on the network."""
+        self._unlink(number)
+        replica = self.running.get(number)
+        for peer in self.running.values():
+            if replica is not None and peer is not replica and peer.id not in self._isolated:
+                for pair in ((number, peer.id), (peer.id, number)):
+                    self._links[pair] = OrderedChannel(self.timeline)
+                replica.input(replica.connect, peer)
+                peer.input(peer.connect, replica)

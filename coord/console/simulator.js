@@ -1,231 +1,257 @@
-// An ensemble to play with. The replica runs the real consensus a little ahead of what is drawn here.
+// Plays the recording of a simulated run. Python makes the recording: on a replica, or in a worker.
+//
+// A scenario is a story, or voters, quorums, a seed and the user's acts. A link is a scenario and a
+// time. An act makes a new scenario, whose run is the same up to that act.
 
-import { ask, el, places, show } from "/console/drawing.js";
-import { quorums } from "/console/ensemble.js";
+import { ask, el, show } from "./drawing.js";
+import { hue, role, stage } from "./stage.js";
 
 export const title = "Simulator";
 export const everyMs = 0; // it draws by itself
 
 const EXAMPLES = [
-  [5, "majority"], [3, "majority"], [4, "majority even"], [5, "simple L=4 R=2"],
+  [5, "majority"], [3, "majority"], [4, "majority even"], [5, "simple L=4 R=2"], [5, "simple L=3 R=3 F=4"],
   [6, "grid [[1,2,3],[4,5,6]]"], [4, "replication=(1+2)*(3+4)"], [9, "hierarchical [1,2,3] [4,5,6] [7,8,9]"],
 ];
-const AHEAD_MS = 400; // of the time here: what a user does shows after it
-const SENTENCES = 14;
-const KINDS = {
-  PreVote: "vote", PreVoteReply: "vote", Prepare: "vote", Promise: "vote", Refusal: "vote", Fetch: "vote",
-  History: "vote", TimeoutNow: "vote", Propose: "write", Ack: "write", Commit: "write",
-};
-const NAMES = { PreVote: "would you?", PreVoteReply: "would", Prepare: "promise?", Promise: "promise", Propose: "store", Ack: "stored" };
+const FIRST = { story: "lost-leader" };
+const OWN = "Your own run";
+const SLOWER = 130; // than real time at speed 1: a message takes 1.4 s
+const QUIET_SLOWER = 20; // while only heartbeats travel
+const AHEAD_MS = 800; // so much of a run is recorded ahead of the clock
+const COLUMNS = 8;
+const SENTENCES = 8;
 
-let run = null; // what was told of it, and how far it is drawn
+let record = (query) => ask("simulator", query, 60000);
+let root, scenario, film;
+let clock = 0;
 let speed = 1;
-let isPlaying = true;
-let seed = 1;
+let isPlaying = false;
+let chosen = 0; // the replica that the buttons act on; 0: the leader
+let problem = "";
+let link = ""; // the part of the address that this page has read or written last
+let shared = "";
+let asked = 0;
+let isAsking = false;
 let frame = 0;
-let root = null;
+let drawnAt = 0;
 
-export async function draw(main) {
+// Get recordings from this function, not from a replica.
+export const recordWith = (source) => { record = source; };
+
+export async function draw(main, rest) {
   root = main;
-  if (!run) await begin(...EXAMPLES[0]);
-  render();
-  tick();
+  if (!film || (rest && rest !== link)) await follow(rest);
+  update();
 }
 
-async function begin(voters, text) {
-  const told = await ask("simulator", { voters, quorums: text, seed: seed++ });
-  run = { id: told.run, quorums: told.quorums, voters, clock: 0, end: 0, messages: [], waiting: [], replicas: new Map(), sentences: [], cut: [], error: "" };
-  take(told);
-  play(0);
+async function follow(rest) {
+  [link, isPlaying] = [rest, false];
+  const query = new URLSearchParams(rest.slice(0, 4000));
+  const keys = ["story", "voters", "quorums", "seed", "do"].filter((key) => query.has(key));
+  const wanted = keys.length ? Object.fromEntries(keys.map((key) => [key, query.get(key)])) : FIRST;
+  const at = query.get("at") ?? "0";
+  if (!/^\d{1,9}$/.test(at) || rest.length > 4000) problem = "it is too long, or its time is no number of milliseconds";
+  else if (await open(wanted, Number(at), !query.has("at")) !== false) return;
+  const why = `This link does not work: ${problem}.`;
+  if (!film && !await open(FIRST, 0, false)) throw new Error(problem);
+  problem = why;
 }
 
-// What has been told waits until the drawing gets there.
-function take(told) {
-  run.end = Math.max(run.end, told.now);
-  run.cut = told.cut;
-  run.messages.push(...told.messages);
-  run.waiting.push(...told.changes, ...told.sentences);
-  run.waiting.sort((one, other) => one.at - other.at);
+// Fetch a recording. Returns false if that fails, and null if a later request has overtaken it.
+async function load(wanted, until) {
+  const mine = ++asked;
+  isAsking = true;
+  const answer = await record({ ...wanted, until }).catch((error) => ({ error: error.message }));
+  if (mine !== asked) return null;
+  isAsking = false;
+  problem = answer.error ?? "";
+  if (problem) isPlaying = false;
+  else [scenario, film] = [wanted, answer];
+  return !problem;
 }
 
-async function go(query) {
-  const mine = run;
-  if (mine.isAsking && !query.do) return;
-  mine.isAsking = true;
-  try {
-    const told = await ask("simulator", { run: mine.id, ...query });
-    if (run === mine) take(told);
-  } catch (error) {
-    mine.error = error.message;
-    isPlaying = false;
-  }
-  mine.isAsking = false;
-  if (run === mine) render();
+async function open(wanted, at, plays) {
+  isPlaying = false;
+  const isLoaded = await load(wanted, at);
+  if (isLoaded) [clock, chosen, isPlaying] = [at, 0, plays && !matchMedia("(prefers-reduced-motion: reduce)").matches];
+  return isLoaded;
 }
 
-// What a user does happens where the run has got to; the drawing skips to there.
-const act = (what, replica = 0) => async () => {
-  const at = run.end;
-  await go({ do: what, replica, ms: 0 });
-  isPlaying = !run.error;
-  play(Math.max(run.clock, at));
-  render();
-  tick();
-};
-
-// Let the drawing come to this time.
-function play(clock) {
-  run.clock = clock;
-  let isNew = false;
-  while (run.waiting.length && run.waiting[0].at <= clock) {
-    const next = run.waiting.shift();
-    if (next.text) run.sentences = [next, ...run.sentences].slice(0, SENTENCES);
-    else run.replicas.set(next.id, next);
-    isNew = true;
-  }
-  run.messages = run.messages.filter((message) => message.comes > clock);
-  return isNew;
+async function begin(wanted) {
+  if (await open(wanted, 0, !wanted.story) && wanted.story) clock = film.stops[0].at;
+  settle();
 }
 
-function tick(now) {
-  cancelAnimationFrame(frame);
-  if (!root.isConnected || document.visibilityState === "hidden" || !isPlaying) return;
-  const passed = now && run.drawn ? Math.min(now - run.drawn, 100) : 0;
-  run.drawn = now;
-  const isNew = play(Math.min(run.end, run.clock + passed * speed));
-  if (run.end - run.clock < AHEAD_MS * speed) go({ ms: AHEAD_MS * speed });
-  if (isNew) render();
-  else moving();
-  frame = requestAnimationFrame(tick);
+// An act ends a story: the run keeps the acts up to now, and drops the later ones.
+async function act(verb, replica) {
+  if (isAsking && !isPlaying) return; // the last act is still on its way
+  isPlaying = false;
+  clock = Math.floor(clock);
+  const acts = [...film.acts.filter(([at]) => at <= clock), [clock, verb, replica]];
+  isPlaying = Boolean(await load({ ...film.scenario, do: acts.map((each) => each.join("")).join("_") }, horizon()));
+  chosen = replica;
+  settle();
 }
 
-// Go on to the next thing that happens, and stop there.
+const horizon = () => Math.min(film.until_max, Math.floor(clock) + AHEAD_MS);
+const flying = () => film.flights.filter(([, , left, , ends]) => left <= clock && clock < ends);
+const address = () => `?${new URLSearchParams({ ...scenario, at: Math.floor(clock) })}`;
+
+// Put the moment into the address bar, and draw it.
+function settle() {
+  shared = "";
+  if (root.isConnected) history.replaceState(null, "", `#simulator${link = address()}`);
+  update();
+}
+
+function pauseAt(at) {
+  [clock, isPlaying] = [Math.floor(at), false];
+  settle();
+}
+
+function play() {
+  [isPlaying, shared] = [true, ""];
+  update();
+}
+
+// Go to the next event or stop, and pause there.
 async function step() {
   isPlaying = false;
-  for (let tries = 0; tries < 20 && !run.waiting.some((each) => each.text); tries++) {
-    play(run.end);
-    await go({ ms: 1000 });
-  }
-  const next = run.waiting.find((each) => each.text);
-  if (next) play(next.at);
+  const next = () => Math.min(...film.sentences.map(([at]) => at).concat(film.stops.map(({ at }) => at)).filter((at) => at > clock));
+  if (next() > film.until && film.until < horizon()) await load(scenario, horizon());
+  pauseAt(next() <= film.until ? next() : Math.min(film.until, clock + 100));
+}
+
+function update() {
+  cancelAnimationFrame(frame);
   render();
+  drawnAt = performance.now();
+  if (isPlaying) frame = requestAnimationFrame(advance);
+}
+
+function advance() {
+  if (!root.isConnected || !isPlaying) return;
+  const busy = film.flights.filter(([, , , , ends, , label]) => label && ends + 4 > clock); // 4 ms: a disk's write
+  const busyAt = busy[0]?.[2] ?? Infinity;
+  const passed = Math.min(performance.now() - drawnAt, 250) * speed;
+  const next = busyAt <= clock ? clock + passed / SLOWER : Math.min(busyAt, clock + passed / QUIET_SLOWER);
+  const end = film.stops.find(({ at }) => at > clock)?.at ?? film.until_max;
+  if (next >= end && end <= film.until) return pauseAt(end);
+  clock = Math.min(next, film.until);
+  if (!isAsking && film.until < film.until_max && film.until - clock < AHEAD_MS / 4) load(scenario, horizon()).then(update);
+  update();
 }
 
 function render() {
-  const replicas = [...run.replicas.values()].sort((one, other) => one.id - other.id);
-  const leaders = replicas.filter((each) => each.role === "leader" && each.is_established);
-  const leader = leaders.sort((one, other) => other.promised - one.promised)[0];
+  const replicas = [...new Map(film.changes.filter(([at]) => at <= clock).map(([, state]) => [state.id, state])).values()];
+  const [leader] = replicas.filter((each) => each.role === "leader").sort((one, other) => other.promised - one.promised);
+  const stop = isPlaying ? null : film.stops.find(({ at }) => at === clock);
+  const picked = replicas[chosen - 1] ?? leader ?? replicas[0];
+  const choose = (id) => {
+    chosen = id;
+    render();
+  };
   show(root,
-    el("p", { class: "verdict" }, leader ? `Replica ${leader.id} leads epoch ${leader.promised >> 16}.` : "Nobody leads."),
-    chooser(),
-    run.error && el("p", { class: "warning", role: "alert" }, run.error),
-    el("div", { class: "columns" },
-      el("section", { class: "card stage" }, stage(replicas), legend()),
-      el("section", { class: "card wide" }, buttons(), table(replicas))),
-    el("div", { class: "columns" },
-      el("section", { class: "card wide" }, el("h2", {}, "What happens"),
-        el("ol", { class: "sentences", reversed: true }, run.sentences.map((each) =>
-          el("li", {}, el("span", { class: "note" }, `${(each.at / 1000).toFixed(1)} s`), ` ${each.text}`)))),
-      el("section", { class: "card" }, el("h2", {}, "Quorums ", el("code", {}, run.quorums.text)),
-        quorums(run.quorums, replicas.map((each) =>
-          ({ id: each.id, is_voter: true, counts: each.role !== "down" && !isCut(each.id) }))))));
-  moving();
+    el("div", { class: "stories", role: "group", "aria-label": "Stories" },
+      Object.entries(film.stories).map(([story, name]) => button(name, () => begin({ story }), story === scenario.story)),
+      button(OWN, () => begin(film.scenario), !scenario.story),
+      el("select", { "aria-label": "Story", "data-key": scenario.story, onchange: ({ target }) => begin(target.value ? { story: target.value } : film.scenario) },
+        Object.entries({ ...film.stories, "": OWN }).map(([value, name]) => el("option", { value, selected: value === (scenario.story ?? "") }, name)))),
+    el("p", { class: "warning", role: "alert", hidden: !problem }, problem),
+    el("div", { class: "theatre" },
+      scenario.story ? caption(stop) : chooser(leader),
+      el("section", { class: "card scene" },
+        stage({ replicas, flights: flying(), clock, focus: stop?.focus ?? [], chosen: picked.id, choose }), controls()),
+      el("section", { class: "card ledger" }, logs(replicas, picked, choose), acts(picked), needs(replicas)),
+      el("section", { class: "card diary" }, el("h2", {}, "What has happened"),
+        el("ol", {}, film.sentences.filter(([at]) => at <= clock).slice(-SENTENCES).reverse().map(([at, text]) =>
+          el("li", {}, el("span", { class: "note" }, `${at} ms`), el("span", {}, text)))))));
 }
 
-const isCut = (id) => run.cut.includes(id);
+const button = (words, onclick, isPressed) => el("button", { type: "button", onclick, "aria-pressed": isPressed?.toString() }, words);
 
-function chooser() {
-  const start = (voters, text) => begin(voters, text).then(() => {
-    isPlaying = true;
+// At a stop, its explanation. Between stops, the newest event: the explanation would be stale.
+function caption(stop) {
+  const passed = film.stops.filter(({ at }) => at <= clock).length;
+  const before = film.stops.findLast(({ at }) => at < clock);
+  const isOver = passed === film.stops.length;
+  const stories = Object.keys(film.stories);
+  const following = stories[(stories.indexOf(scenario.story) + 1) % stories.length];
+  const newest = film.sentences.findLast(([at]) => at <= clock)?.[1] ?? "The replicas start, and will elect a leader.";
+  return el("section", { class: stop ? "card caption stopped" : "card caption", "data-key": "story" },
+    el("div", { "aria-live": stop ? "polite" : "off" }, el("h2", {}, stop?.title ?? film.stories[scenario.story]), el("p", {}, stop?.text ?? newest)),
+    el("div", { class: "row" },
+      el("button", { class: "primary", onclick: isOver ? () => begin({ story: following }) : isPlaying ? () => pauseAt(film.stops[passed].at) : play },
+        isOver ? "Next story" : isPlaying ? "Skip ahead" : "Continue"),
+      el("button", { disabled: !before, onclick: () => pauseAt(before.at) }, "Back"),
+      el("span", { class: "progress", role: "img", "aria-label": `Stop ${passed} of ${film.stops.length}` },
+        film.stops.map((_, place) => el("i", { class: place < passed ? "passed" : "" })))));
+}
+
+function chooser(leader) {
+  const { voters, quorums, seed } = film.scenario;
+  const example = EXAMPLES.findIndex((each) => each[0] === voters && each[1] === quorums);
+  return el("section", { class: "card caption", "data-key": `${voters} ${quorums}` },
+    el("div", {}, el("h2", {}, leader ? `Replica ${leader.id} leads epoch ${leader.promised >> 16}` : "No replica leads"),
+      el("p", {}, "Choose a replica, then write at it, kill it or cut it off.")),
+    el("form", { class: "row", onsubmit: (event) => {
+      event.preventDefault();
+      begin({ ...Object.fromEntries(new FormData(event.target)), seed: (seed + 1) % 1e9 });
+    } },
+      el("select", { "aria-label": "Examples", onchange: ({ target }) => begin({ voters: EXAMPLES[target.value][0], quorums: EXAMPLES[target.value][1], seed }) },
+        el("option", { disabled: true, selected: example < 0 }, "Examples"),
+        EXAMPLES.map(([count, text], place) => el("option", { value: place, selected: place === example }, `${count} voters: ${text}`))),
+      el("input", { name: "voters", "aria-label": "Voters", title: "Voters", type: "number", min: 1, max: 9, value: voters, required: true }),
+      el("input", { name: "quorums", "aria-label": "Quorum system", title: "Quorum system", value: quorums, maxlength: 200, spellcheck: "false", class: "path" }),
+      el("button", {}, "New run")));
+}
+
+function controls() {
+  const share = () => {
+    pauseAt(clock);
+    shared = location.href;
+    navigator.clipboard?.writeText(shared).catch(() => {}); // the link is shown too
     render();
-    tick();
-  }, (error) => {
-    run.error = error.message;
-    render();
-  });
-  return el("form", { class: "bar", onsubmit: (event) => {
-    event.preventDefault();
-    const { voters, text } = event.target.elements;
-    start(Number(voters.value), text.value);
-  } },
-    el("label", {}, "Example ", el("select", { onchange: (event) => {
-      const [voters, text] = EXAMPLES[event.target.value];
-      const { elements } = event.target.form;
-      elements.voters.value = voters;
-      elements.text.value = text;
-      start(voters, text);
-    } }, EXAMPLES.map(([voters, text], place) => el("option", { value: place }, `${voters}: ${text}`)))),
-    el("label", {}, "Voters ", el("input", { name: "voters", type: "number", min: 1, max: 9, value: 5 })),
-    el("label", { class: "grows" }, "Quorum system ", el("input", { name: "text", value: "majority", maxlength: 200, spellcheck: "false", class: "path" })),
-    el("button", {}, "Begin"));
+    root.querySelector(".shared").select();
+  };
+  return el("div", { class: "controls" },
+    el("div", { class: "row" },
+      button(isPlaying ? "Pause" : "Play", isPlaying ? () => pauseAt(clock) : play), button("Step", step),
+      el("select", { "aria-label": "Speed", onchange: ({ target }) => { speed = Number(target.value); } },
+        [0.25, 0.5, 1, 2, 4].map((each) => el("option", { value: each, selected: each === speed }, `${each}×`))),
+      el("span", { class: "note clock" }, `${Math.floor(clock)} ms`), button("Share", share)),
+    shared && el("input", { class: "shared path", readonly: true, "aria-label": "The link to this moment", value: shared }),
+    clock >= film.until_max && el("p", { class: "note" }, `A run ends after ${film.until_max / 1000} s. Begin a new one.`));
 }
 
-function buttons() {
-  return el("div", { class: "forms" },
-    el("button", { onclick: () => {
-      isPlaying = !isPlaying;
-      run.drawn = 0;
-      render();
-      tick();
-    } }, isPlaying ? "Pause" : "Play"),
-    el("button", { onclick: step }, "Next event"),
-    el("button", { onclick: act("write") }, "Write"),
-    el("span", { role: "group", "aria-label": "Speed", class: "forms" }, [0.25, 0.5, 1, 2].map((each) =>
-      el("button", { "aria-pressed": each === speed ? "true" : "false", onclick: () => {
-        speed = each;
-        render();
-      } }, `${each}×`))));
+function logs(replicas, picked, choose) {
+  const last = Math.max(COLUMNS, ...replicas.map((each) => each.log.at(-1)?.[0] ?? 0));
+  const indexes = Array.from({ length: COLUMNS }, (_, place) => last - COLUMNS + 1 + place);
+  const cell = ([index, name, state] = []) => el("td", {},
+    index && el("span", { class: `entry ${state} ${hue(name)}`, title: `Entry ${index}: ${state}` }, name));
+  return el("div", {},
+    el("table", { class: "logs" },
+      el("thead", {}, el("tr", {}, el("th", { scope: "col" }, "Logs"), indexes.map((index) => el("th", { scope: "col" }, index)))),
+      el("tbody", {}, replicas.map((each) => el("tr", { class: role(each).replace(" ", "-") },
+        el("th", { scope: "row" }, button(`${each.id} ${role(each)}`, () => choose(each.id), each === picked)),
+        indexes.map((index) => cell(each.log.find(([at]) => at === index))))))),
+    el("p", { class: "key note" },
+      [["memory", "in memory"], film.needs.fast && ["vote", "voted for"], ["stored", "on disk"], ["committed", "committed"]]
+        .map((each) => each && el("span", {}, el("i", { class: `entry ${each[0]}` }), each[1]))),
+    el("p", { class: "note" }, "A, B: writes. cfg: the members. e2: the first entry of epoch 2."));
 }
 
-function table(replicas) {
-  return el("div", { class: "scrolled" }, el("table", {},
-    el("thead", {}, el("tr", {}, ["Replica", "Role", "Epoch", "End of the log, by epoch", ""].map((head) => el("th", { scope: "col" }, head)))),
-    el("tbody", {}, replicas.map((each) => el("tr", { "data-key": each.id },
-      el("th", { scope: "row" }, String(each.id)),
-      el("td", { class: each.role === "down" ? "bad" : each.role === "leader" && each.is_established ? "leads" : "" },
-        each.role === "leader" && !each.is_established ? "leader, unconfirmed" : each.role, isCut(each.id) && el("span", { class: "bad" }, ", cut off")),
-      el("td", {}, String(each.promised >> 16)),
-      el("td", {}, el("span", { class: "log" }, each.log.map(([index, epoch]) =>
-        el("span", { class: index <= each.committed ? "committed" : index <= each.stored ? "stored" : "",
-          title: `Entry ${index} of epoch ${epoch}: ${index <= each.committed ? "committed" : index <= each.stored ? "stored" : "in memory"}` }, String(epoch || "?"))))),
-      el("td", { class: "number" },
-        el("button", { onclick: act(each.role === "down" ? "start" : "kill", each.id) }, each.role === "down" ? "Start" : "Kill"), " ",
-        run.voters > 1 && el("button", { onclick: act(isCut(each.id) ? "join" : "cut", each.id) }, isCut(each.id) ? "Join" : "Cut off")))))));
+function acts({ id, role: now, is_cut: isCut }) {
+  const verbs = [["write", "Write"], now === "down" ? ["start", "Start"] : ["kill", "Kill"], isCut ? ["join", "Reconnect"] : ["cut", "Cut off"], ["wipe", "Wipe disk"]];
+  return el("div", { class: "row acts" }, el("b", {}, `Replica ${id}`), verbs.map(([verb, words]) => button(words, () => act(verb, id))));
 }
 
-function stage(replicas) {
-  const at = places(replicas.map((each) => each.id), 84);
-  const links = replicas.flatMap((one) => replicas.filter((other) => other.id > one.id).map((other) => {
-    const [[x1, y1], [x2, y2]] = [at.get(one.id), at.get(other.id)];
-    return el("line", { class: isCut(one.id) || isCut(other.id) ? "link cut" : "link thin", x1, y1, x2, y2 });
-  }));
-  return el("svg", { class: "drawing", viewBox: "-112 -112 224 224", role: "img", "aria-label": "The replicas and their messages; the table and the list say the same" },
-    links, el("g", { id: "moving" }),
-    replicas.map((each) => {
-      const [x, y] = at.get(each.id);
-      const kind = { down: "gone", leader: each.is_established ? "leads" : "stands", candidate: "stands" }[each.role] ?? "";
-      return el("g", { class: `replica ${kind}`, transform: `translate(${x} ${y})`, onclick: act(each.role === "down" ? "start" : "kill", each.id) },
-        el("title", {}, each.role === "down" ? "Click to start it" : "Click to kill it"),
-        el("circle", { r: 17 }), el("text", { dy: "0.35em" }, String(each.id)));
-    }));
+function needs(replicas) {
+  const ready = new Set(replicas.filter((each) => each.role !== "down" && each.has_vote && !each.is_cut).map((each) => each.id));
+  const names = { write: "A write", election: "An election", fast: "A fast write" };
+  const isFounded = !ready.size || replicas.some((each) => ready.has(each.id) && each.log.some(([, , state]) => state === "committed"));
+  return el("div", { class: "needs" }, el("h2", {}, "Quorums ", el("code", {}, film.scenario.quorums)),
+    Object.entries(film.needs).map(([side, need]) => need && el("p", {}, `${names[side]} needs ${need.text}`,
+      !need.sets.some((quorum) => quorum.every((id) => ready.has(id))) && el("span", { class: "bad" }, ": too few are connected"), ".")),
+    !isFounded && el("p", {}, "Until entry 1 is known to be committed, all voters are needed."));
 }
-
-// Messages are where they are at this moment; one that is lost ends half way. Their names stand
-// beside them while there is time to read.
-function moving() {
-  const group = root.querySelector("#moving");
-  if (!group) return;
-  const at = places([...run.replicas.keys()].sort((one, other) => one - other), 84);
-  show(group, run.messages.filter((message) => message.left <= run.clock).map((message) => {
-    const part = (run.clock - message.left) / (message.comes - message.left);
-    if (message.is_lost && part > 0.5) return null;
-    const [[x1, y1], [x2, y2]] = [at.get(message.from), at.get(message.to)];
-    const kind = KINDS[message.kind] ?? "heartbeat";
-    return el("g", { class: `message ${kind}`, transform: `translate(${x1 + part * (x2 - x1)} ${y1 + part * (y2 - y1)})` },
-      el("circle", { r: kind === "heartbeat" ? 2 : 4 }),
-      speed * isPlaying < 1 && NAMES[message.kind] && el("text", { dx: 6, dy: "0.3em" }, NAMES[message.kind]));
-  }));
-}
-
-const legend = () => el("p", { class: "legend note" },
-  el("span", { class: "vote" }, "election"), el("span", { class: "write" }, "write"), el("span", { class: "heartbeat" }, "heartbeat"));

@@ -1,102 +1,166 @@
-"""The runs of the simulator that people watch: few, short, and a little at a time.
+"""Turns the scenario of a link into the recording of its run.
 
-A page asks for the next moments of its run, and does in it what its user wants. All that a run is
-lies in memory; where there are too many, the one that nobody has looked at for the longest goes.
+Nothing is kept between requests. Each one runs its scenario from time 0, so equal links give equal
+runs, on a replica and in a browser. The limits below bound the work of one request.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from itertools import count
+from math import comb
 from typing import Any, Final
 
-from coord.console.answers import NotShownError, Steps
-from coord.console.quorums import told_quorums
-from coord.console.simulation import Draw, SimulatedVoters
-from coord.quorums import QuorumError, parse
+import attrs
 
-RUNS_MAX: Final = 4
+from coord.console.answers import NotShownError, Steps
+from coord.console.simulation import VERBS, Draw, SimulatedVoters
+from coord.console.stories import STORIES, Script, SimulatedStory, StoryStop
+from coord.quorums import QuorumError, parse
+from coord.quorums.expression import Expression, replicas_of
+from coord.quorums.intersection import minimal_quorums
+
 VOTERS_MAX: Final = 9
 QUORUMS_LENGTH_MAX: Final = 200
-MS_MAX: Final = 1000
-"""For one answer."""
-MS_AT_ONCE: Final = 50
-"""Are simulated in one step."""
-RUN_MS_MAX: Final = 30 * 60_000
+ACTS_MAX: Final = 100
+RUN_MS_MAX: Final = 20_000
+"""The page takes 7 minutes to show a quiet run of this length, and longer for a busy one."""
+RUNS_MAX: Final = 2
+"""So many runs are computed at a time."""
+EVENTS_AT_ONCE: Final = 8
+"""The events of one step; they take about 1 ms."""
+QUORUMS_SHOWN: Final = 9
+_ACT: Final = re.compile(rf"([0-9]{{1,9}})({'|'.join(VERBS)})([1-9])")
 
 
 class Simulator:
-    """Answers what the page asks of its runs."""
+    """Answers the page's requests for runs."""
 
     def __init__(self, chance: Callable[[int], Draw]) -> None:
         """`chance` makes a source of random numbers from a seed."""
         self._chance = chance
-        self._numbers = count(1)
-        self._runs: dict[str, SimulatedVoters] = {}
-        """Who was looked at last stands at the end."""
+        self._runs = 0
 
     def answer(self, query: Mapping[str, str]) -> Steps:
-        """Begin a run of some `voters` and `quorums`, or go on with `run` for some `ms`.
+        """Run a `story`, or `voters`, `quorums`, `seed` and the acts in `do`, `until` a time.
 
-        `do` is what happens to a `replica` first: one of ACTIONS.
+        `do=300kill2_450write1` kills replica 2 after 300 ms, and writes at replica 1 after 450 ms.
         """
-        if "quorums" in query:
-            return self._begin(query)
-        name = query.get("run", "")
-        run = self._runs.pop(name, None)
-        if run is None:
-            raise NotShownError(404, "this run is over: begin another one")
-        self._runs[name] = run
-        if run.now_ms > RUN_MS_MAX:
-            raise NotShownError(404, "this run has lasted long enough: begin another one")
-        if "do" in query:
-            action, replica = ACTIONS.get(query["do"]), _number(query, "replica", 0)
-            if action is None or (replica not in run.replicas and query["do"] != "write"):
-                raise NotShownError(400, f"what is to be done is one of {', '.join(ACTIONS)}")
-            with _apart():
-                action(run, replica)
-        for _ in range(0, min(_number(query, "ms", 0), MS_MAX), MS_AT_ONCE):
-            with _apart():
-                run.run(MS_AT_ONCE)
+        story, until_ms = _story(query), _number(query, "until", 0, 0, RUN_MS_MAX)
+        if self._runs >= RUNS_MAX:
+            raise NotShownError(503, "this replica is busy with other simulations: try again")
+        self._runs += 1
+        try:
+            return (yield from self._record(story, until_ms))
+        except QuorumError as error:
+            raise NotShownError(400, str(error)) from None
+        except Exception as error:  # a fault in a simulated replica must not end the real one
+            raise NotShownError(500, f"the simulation has failed: {error!r}") from error
+        finally:
+            self._runs -= 1
+
+    def _record(self, story: SimulatedStory, until_ms: int) -> Steps:
+        system = parse(story.quorums, range(1, story.voters + 1))
+        sides = {
+            "write": system.replicates,
+            "election": system.elects,
+            "fast": system.replicates_fast,
+        }
+        needs = {}
+        for name, side in sides.items():
             yield
-        return {"run": name, **run.take()}
-
-    def _begin(self, query: Mapping[str, str]) -> dict[str, Any]:
-        voters, quorums = _number(query, "voters", 5), query["quorums"]
-        if not 1 <= voters <= VOTERS_MAX or len(quorums) > QUORUMS_LENGTH_MAX:
-            raise NotShownError(400, f"there may be 1 to {VOTERS_MAX} voters")
-        draw = self._chance(_number(query, "seed", 1))
-        with _apart():
-            system = parse(quorums, range(1, voters + 1))
-            run = SimulatedVoters(voters, quorums, draw)
-        name = str(next(self._numbers))
-        self._runs[name] = run
-        while len(self._runs) > RUNS_MAX:
-            del self._runs[next(iter(self._runs))]
-        return {"run": name, "quorums": told_quorums(system), **run.take()}
-
-
-ACTIONS: Final[Mapping[str, Callable[[SimulatedVoters, int], None]]] = {
-    "start": SimulatedVoters.start,
-    "kill": SimulatedVoters.kill,
-    "cut": SimulatedVoters.cut,
-    "join": SimulatedVoters.join,
-    "write": SimulatedVoters.write,
-}
-
-
-@contextmanager
-def _apart() -> Iterator[None]:
-    """Let no fault of a simulated ensemble reach the replica that simulates it."""
-    try:
-        yield
-    except QuorumError as error:
-        raise NotShownError(400, str(error)) from None
-    except Exception as error:
-        raise NotShownError(500, f"the simulation has failed: {error!r}") from error
+            needs[name] = None if side is None else _needed(side, story.voters)
+        run = SimulatedVoters(story.voters, story.quorums, self._chance(story.seed))
+        stops: list[dict[str, Any]] = []
+        yield from run.boot()
+        for count, is_act in enumerate(_play(run, story.script(run), until_ms, stops)):
+            if is_act or count % EVENTS_AT_ONCE == 0:
+                yield
+        flights = []
+        for count, flight in enumerate(run.recording.flights):
+            flights.append(attrs.astuple(flight, recurse=False))
+            if count % 200 == 0:
+                yield
+        return {
+            "stories": {name: each.title for name, each in STORIES.items()},
+            "scenario": {"voters": story.voters, "quorums": story.quorums, "seed": story.seed},
+            "needs": needs,
+            "until": run.now_ms,
+            "until_max": RUN_MS_MAX,
+            "acts": run.acts,
+            "stops": stops,
+            "flights": flights,
+            "changes": run.recording.changes,
+            "sentences": run.recording.sentences,
+        }
 
 
-def _number(query: Mapping[str, str], name: str, default: int) -> int:
+def _play(
+    run: SimulatedVoters, script: Script, until_ms: int, stops: list[dict[str, Any]]
+) -> Iterator[bool | None]:
+    """Follow a script, and run on until a time. Yield None after an event, True after a cue."""
+    for cue in script:
+        yield True
+        if isinstance(cue, StoryStop):
+            stops.append({"at": run.now_ms, **attrs.asdict(cue)})
+            yield from run.advance()  # the next act must not show at this stop
+            continue
+        while not cue():
+            if run.now_ms >= RUN_MS_MAX:
+                raise TimeoutError("the story has not come to its end")
+            yield from run.advance()
+    while run.now_ms < until_ms:
+        yield from run.advance()
+        if run.now_ms % 100 == 0:  # time passes without events while all replicas are down
+            yield True
+
+
+def _story(query: Mapping[str, str]) -> SimulatedStory:
+    """Return the story that a query names, or one without stops that only does its acts."""
+    if "story" in query:
+        if query["story"] not in STORIES:
+            raise NotShownError(400, f"story must be one of {', '.join(STORIES)}")
+        return STORIES[query["story"]]
+    voters = _number(query, "voters", 5, 1, VOTERS_MAX)
+    quorums = query.get("quorums", "majority")
+    if len(quorums) > QUORUMS_LENGTH_MAX:
+        raise NotShownError(400, f"quorums may have at most {QUORUMS_LENGTH_MAX} characters")
+    acts = _acts(query.get("do", ""), voters)
+
+    def script(run: SimulatedVoters) -> Script:
+        for at_ms, verb, number in acts:
+            yield run.after(at_ms - run.now_ms)
+            run.do(verb, number)
+
+    return SimulatedStory("", voters, quorums, _number(query, "seed", 1, 0, 999_999_999), script)
+
+
+def _acts(text: str, voters: int) -> list[tuple[int, str, int]]:
+    words = text.split("_", ACTS_MAX) if text else []
+    if len(words) > ACTS_MAX:
+        raise NotShownError(400, f"a run may have at most {ACTS_MAX} acts: begin a new one")
+    acts: list[tuple[int, str, int]] = []
+    for word in words:
+        if (found := _ACT.fullmatch(word)) is None or int(found[3]) > voters:
+            form = f"a time in ms, one of {', '.join(VERBS)}, and a replica from 1 to {voters}"
+            raise NotShownError(400, f"{word[:40]!r} is no act: write {form}, as in 300kill1")
+        if not (acts[-1][0] if acts else 0) <= int(found[1]) <= RUN_MS_MAX:
+            raise NotShownError(400, f"acts must be in the order of time, up to {RUN_MS_MAX} ms")
+        acts.append((int(found[1]), found[2], int(found[3])))
+    return acts
+
+
+def _number(query: Mapping[str, str], name: str, default: int, least: int, most: int) -> int:
     text = query.get(name, str(default))
-    if not (text.isascii() and text.isdecimal() and len(text) <= 9):
-        raise NotShownError(400, f"{name} is to be a number")
+    if not (re.fullmatch("[0-9]{1,9}", text) and least <= int(text) <= most):
+        raise NotShownError(400, f"{name} must be a number from {least} to {most}")
     return int(text)
+
+
+def _needed(side: Expression, voters: int) -> dict[str, Any]:
+    """Return the minimal quorums of one side, as sets and in words."""
+    sets = sorted(map(replicas_of, minimal_quorums(side)), key=lambda each: (len(each), each))
+    size = len(sets[0])
+    if size == len(sets[-1]) and len(sets) == comb(voters, size):
+        return {"sets": sets, "text": f"{'all' if size == voters else f'any {size} of'} {voters}"}
+    text = " or ".join("+".join(map(str, each)) for each in sets[:QUORUMS_SHOWN])
+    more = len(sets) - QUORUMS_SHOWN
+    return {"sets": sets, "text": f"{text} or one of {more} more" if more > 0 else text}

@@ -1,0 +1,187 @@
+"""Records a simulated run for the page: its messages, the replicas' states, and sentences."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import attrs
+
+from coord.consensus import messages
+from coord.consensus.configuration import Configuration
+from coord.consensus.epochs import owner_of
+from coord.consensus.log import EntryKind, LogEntry
+from coord.consensus.node import Node
+from coord.quorums.tolerance import named
+from coord.virtual.disk import MemoryDisk
+from coord.virtual.timeline import Timeline
+
+TAIL: Final = 8
+"""So many entries at the end of a log are shown."""
+LABELS: Final = {
+    "PreVote": ("election", "pre-vote?"),
+    "Prepare": ("election", "promise?"),
+    "Promise": ("election", "promise"),
+    "VotersPromise": ("election", "promise"),
+    "Refusal": ("election", "no"),
+    "Fetch": ("election", "your log?"),
+    "History": ("election", "my log"),
+    "TimeoutNow": ("election", "take over"),
+    "Ack": ("write", "stored"),
+    "Commit": ("write", "commit"),
+    "Vote": ("write", "vote"),
+    "CloseWindow": ("write", "stop voting"),
+    "FinalWord": ("write", "my votes"),
+}
+"""The kind and the label of a message, by its class."""
+
+
+@attrs.frozen
+class ForwardedWrite:
+    """A follower asks the leader to propose a client's write."""
+
+    name: str
+
+
+@attrs.define(eq=False)
+class Flight:
+    """The way of one message. A lost message ends before it comes."""
+
+    sender: int
+    receiver: int
+    left_ms: int
+    comes_ms: int
+    ends_ms: int
+    kind: str
+    label: str
+
+
+def entry_name(entry: LogEntry) -> str:
+    """Return a write's letter, `e2` for the first entry of epoch 2, or `cfg`."""
+    if entry.kind == EntryKind.OPERATIONS:
+        return entry.payload.decode()
+    return "cfg" if entry.kind == EntryKind.CONFIGURATION else f"e{entry.epoch >> 16}"
+
+
+def _described(message: object) -> tuple[str, str]:
+    match message:
+        case ForwardedWrite():
+            return "write", f"write {message.name}"
+        case messages.Offer():
+            return "write", f"offer {message.payload.decode()}"
+        case messages.Propose(entries=[entry]):
+            return "write", f"store {entry_name(entry)}"
+        case messages.Propose():
+            return "write", f"{len(message.entries)} entries" if message.entries else "log ends"
+        case messages.PreVoteReply():
+            return "election", "yes" if message.granted else "no"
+        case _:
+            return LABELS.get(type(message).__name__, ("heartbeat", ""))
+
+
+class RunRecording:
+    """All that has happened in a run, each list in the order of time."""
+
+    def __init__(self, timeline: Timeline, disks: Mapping[int, MemoryDisk]) -> None:
+        self._timeline = timeline
+        self._disks = disks
+        self.flights: list[Flight] = []
+        self.changes: list[tuple[int, dict[str, Any]]] = []
+        self.sentences: list[tuple[int, str]] = []
+        self.shown: dict[int, dict[str, Any]] = {}
+        """The last state of each replica."""
+        self.committed: list[LogEntry] = []
+        """The entries that some replica knows to be committed."""
+        self._admitted: dict[int, int] = {}
+        """The disk ids in the newest committed configuration."""
+
+    def say(self, text: str) -> None:
+        """Record a sentence."""
+        self.sentences.append((self._timeline.now_ms, text))
+
+    def flight(
+        self, sender: int, receiver: int, message: object, comes_ms: int, *, is_lost: bool
+    ) -> Flight:
+        """Record a message that leaves now. A lost one ends half way."""
+        now_ms = self._timeline.now_ms
+        ends_ms = (now_ms + comes_ms) // 2 if is_lost else comes_ms
+        flight = Flight(sender, receiver, now_ms, comes_ms, ends_ms, *_described(message))
+        self.flights.append(flight)
+        return flight
+
+    def has_vote(self, number: int) -> bool:
+        """Tell whether the disk of a replica counts in quorums."""
+        return self._admitted.get(number) in (None, self._disks[number].disk_id)
+
+    def holders(self, entry: LogEntry) -> list[int]:
+        """Return the voters whose disks hold an entry, as a vote or in the log."""
+        return [
+            number
+            for number, disk in self._disks.items()
+            if self.has_vote(number) and disk.entries[entry.index - 1 : entry.index] == [entry]
+        ]
+
+    def note(self, number: int, node: Node | None, log: list[LogEntry], *, is_cut: bool) -> None:
+        """Record a replica's state if it has changed, and say what the change means."""
+        disk = self._disks[number]
+        committed = disk.hard.commit_index if node is None else node.commit_index
+        for entry in log[len(self.committed) : committed]:
+            self._commit(entry)
+        last = (disk.hard.votes.behind.index or len(log)) if node is None else node.last_index
+
+        def state(entry: LogEntry) -> str:
+            if entry.index <= committed:
+                return "committed"
+            if entry.index > last:
+                return "vote"
+            return "stored" if disk.entries[entry.index - 1 : entry.index] == [entry] else "memory"
+
+        role = "down" if node is None else node.role.value
+        if node is not None and role == "leader" and not node.established:
+            role = "stalled" if self.shown[number]["role"] in ("leader", "stalled") else "elected"
+        now = {
+            "id": number,
+            "role": role,
+            "promised": disk.hard.promised if node is None else node.epoch,
+            "is_cut": is_cut,
+            "has_vote": self.has_vote(number),
+            "log": [(entry.index, entry_name(entry), state(entry)) for entry in log[-TAIL:]],
+        }
+        if now != (before := self.shown.get(number)):
+            self._show(now)
+            if before is not None and node is not None:
+                self._explain(before, now)
+
+    def _show(self, state: dict[str, Any]) -> None:
+        self.shown[state["id"]] = state
+        self.changes.append((self._timeline.now_ms, state))
+
+    def _commit(self, entry: LogEntry) -> None:
+        self.committed.append(entry)
+        if entry.kind == EntryKind.CONFIGURATION:
+            self._admitted = {m.id: m.disk_id for m in Configuration.decode(entry.payload).members}
+        disks = f", on disk at {named(holders)}" if (holders := self.holders(entry)) else ""
+        self.say(f"Entry {entry.index} ({entry_name(entry)}) is committed{disks}.")
+        for number, state in self.shown.items():
+            if state["has_vote"] != self.has_vote(number):
+                self._show(state | {"has_vote": self.has_vote(number)})
+                if self.has_vote(number):
+                    self.say(f"Replica {number} has its vote again.")
+
+    def _explain(self, before: dict[str, Any], now: dict[str, Any]) -> None:
+        who, epoch, owner = f"Replica {now['id']}", now["promised"] >> 16, owner_of(now["promised"])
+        if now["promised"] != before["promised"] and owner != now["id"]:
+            self.say(f"{who} promises epoch {epoch} to replica {owner}.")
+        match before["role"], now["role"]:
+            case old, new if old == new:
+                pass
+            case _, "candidate":
+                self.say(f"{who} stands for election in epoch {epoch}.")
+            case _, "stalled":
+                self.say(f"{who} hears no replication quorum, and stops serving.")
+            case _, "elected":
+                self.say(f"{who} has the promises of an election quorum.")
+            case _, "leader":
+                self.say(f"{who} leads epoch {epoch}.")
+            case "leader" | "elected" | "stalled", _:
+                self.say(f"{who} no longer leads.")
+            case _:
+                pass
