@@ -46,7 +46,7 @@ async def test_no_body_begins_that_hears_of_its_hold_when_that_is_lost(zk, taken
             yield held
 
     with pytest.raises(client.LockLost):
-        async with Through(taken.flavour.block(taken.thread, lost), taken):
+        async with Through(taken.flavour._block(taken.thread, lost), taken):
             raise AssertionError
 
 

@@ -51,7 +51,7 @@ class Way:
         return self.wrap(call())
 
     def wrap(self, value: Any) -> Any:
-        is_block = hasattr(type(value), self.flavour.name("__aenter__"))
+        is_block = hasattr(type(value), self.flavour.names.get("__aenter__", "__aenter__"))
         return Through(value, self) if isinstance(value, Remote) or is_block else value
 
 
@@ -84,10 +84,12 @@ class Through:
         return self._way.wrap(member)
 
     async def __aenter__(self) -> Any:
-        return await self._way.go(getattr(self._there, self._way.flavour.name("__aenter__")))
+        return await self._way.go(
+            getattr(self._there, self._way.flavour.names.get("__aenter__", "__aenter__"))
+        )
 
     async def __aexit__(self, *raised: Any) -> Any:
-        leave = getattr(self._there, self._way.flavour.name("__aexit__"))
+        leave = getattr(self._there, self._way.flavour.names.get("__aexit__", "__aexit__"))
         return await self._way.go(partial(leave, *raised))
 
 
