@@ -1,8 +1,8 @@
-"""The clocks of code that runs in a user's process, where tests freeze the time or move it.
+"""Clocks for code that runs in a user's process, whose tests may freeze or move the time.
 
-freezegun and `mock.patch` replace attributes of the module `time`, and freezegun also every name
-in any module that refers to one of them. So these clocks come from a second instance of `time`,
-which is not in `sys.modules`. time-machine changes the C functions, but only for the time of day.
+freezegun and `mock.patch` replace attributes of the module `time`, and freezegun also every
+reference to them. So these clocks use a second instance of `time` that is not in `sys.modules`.
+time-machine patches the C functions, but only those for the time of day.
 """
 
 import sys
@@ -15,23 +15,22 @@ _time: Final[Any] = BuiltinImporter.create_module(ModuleSpec("time", None))
 BuiltinImporter.exec_module(_time)
 
 _BOOT: Final = getattr(_time, "CLOCK_BOOTTIME", getattr(_time, "CLOCK_MONOTONIC", None))
-"""On macOS the second one counts the time asleep. Windows has neither."""
+"""On macOS, CLOCK_MONOTONIC counts sleep. Windows has neither clock."""
 
 
 def monotonic() -> float:
-    """Return the seconds since some moment, for timeouts."""
     seconds: float = _time.perf_counter()
     return seconds
 
 
 def boottime() -> float:
-    """Return the seconds since boot, those asleep included where the system counts them."""
+    """Return the seconds since boot, including sleep where the system counts it."""
     seconds: float = _time.monotonic() if _BOOT is None else _time.clock_gettime(_BOOT)
     return seconds
 
 
 def time_of_day() -> float:
-    """Return the seconds since 1970, to compare with a time that a server has given."""
+    """Return the real Unix time, to compare with a server's."""
     hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     source = hatch.time if hatch is not None and hatch.is_travelling() else _time
     seconds: float = source.time()
@@ -39,11 +38,11 @@ def time_of_day() -> float:
 
 
 def steady_trio() -> None:
-    """Keep freezegun from the default clock of this run of Trio, which goes on from its reading.
+    """Protect the default clock of this Trio run from freezegun, without a jump in its time.
 
-    All timers of a client are Trio's: on a frozen clock no ping is sent and no lost lock cancels
-    its body. Trio has no call to exchange the clock of a run, so the clock gets a subclass. A clock
-    that the program has passed to `trio.run` stays as it is.
+    All timers of a client are Trio's. On a frozen clock it would send no ping, and a lost lock
+    would not cancel its body. Trio cannot swap the clock of a run, so the clock's class is
+    replaced. A clock that the program passed to `trio.run` is left alone.
     """
     clock: Any = trio.lowlevel.current_clock()
     default = type(clock)

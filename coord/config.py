@@ -1,7 +1,8 @@
-"""The configuration of one replica: TOML -> frozen attrs classes, all faults at once."""
+"""Reads a replica's configuration into frozen classes, and reports all its faults at once."""
 
 import logging
 from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from pathlib import Path
 from types import UnionType
 from typing import Any, get_args
@@ -30,11 +31,10 @@ READMIT = ("auto", "manual")
 TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
-"""The longest session timeout that a client can ask for."""
 
 
 class ConfigError(Exception):
-    """The configuration cannot be used; one sentence for each fault, each with its key."""
+    """The configuration is unusable. Each fault is one sentence that names its key."""
 
     def __init__(self, faults: list[str]) -> None:
         super().__init__("\n".join(faults))
@@ -64,144 +64,92 @@ def _one_of(words: Collection[str]) -> Any:
 
 @frozen
 class ReplicaConfig:
-    """One line of the ensemble's membership."""
+    """One `[[replicas]]` table of the file."""
 
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
-    """1 to 255, never used twice in an ensemble."""
     peer: Address
-    """Where the other replicas reach it."""
     client: Address | None
-    """Where clients reach it; published in /zookeeper/config. None: not known, as a file of
-    ZooKeeper may leave it; then `client_address` says where to listen."""
+    """None only from a zoo.cfg that omits it. Then `client_address` says where to listen."""
     role: str = attrs.field(default="voter", validator=_one_of(ROLES))
-    """"voter" or "observer"."""
 
 
 @frozen
 class Config:
-    """Everything that one replica is told at its start."""
+    """A replica's configuration file. Each field is a key that docs/configuration.md explains.
+
+    `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only at the founding.
+    Afterwards the configuration in the log overrides them.
+    """
 
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
-    """Which of the replicas this one is."""
     data_dir: Path
-    """The folder of the log and the tree; made if it is missing. `~` and `$NAME` are a shell's; a
-    relative path begins where the replica is started. The same goes for the files of TLS."""
     replicas: tuple[ReplicaConfig, ...]
-    """All members; they found the ensemble, from then on the log's configuration rules."""
     client_address: Address | None = None
-    """Where to listen for clients; None: this replica's `client` address, unless the clients that
-    come there are those of `tls_client_address`: then there are no others."""
     peer_address: Address | None = attrs.field(default=None, kw_only=True)
-    """Where to listen for the other replicas; None: this replica's `peer` address."""
     admin_address: Address | None = None
-    """Where to answer operators over HTTP; None: nowhere."""
     metrics_address: Address | None = attrs.field(default=None, kw_only=True)
-    """Where to answer with the metrics, and nothing else; None: nowhere."""
     console_editors: tuple[str, ...] = attrs.field(default=(), kw_only=True)
-    """Who may edit znodes in the console: "digest:user:hash", or "*" for every user who signs in.
-    Empty: the console only reads."""
     console_hosts: tuple[str, ...] = attrs.field(default=(), kw_only=True)
-    """Further host names under which editors open the console."""
     console_history: Path | None = attrs.field(default=None, kw_only=True)
-    """The folder of `coord backup --follow`, from which the console shows editors a history."""
     tls_client_address: Address | None = None
-    """Where to listen for clients that speak TLS; None: nowhere."""
     tls_certificate: Path | None = None
-    """File with this replica's certificate, in PEM; it names the host of its `peer` address."""
     tls_key: Path | None = None
-    """File with the certificate's key."""
     tls_authority: Path | None = None
-    """File with the certificates of who signs those of the replicas and clients. With it links
-    between replicas are encrypted, and opened only to who has such a certificate; None: in clear,
-    and clients are not asked for any."""
     tls_client_auth: str = attrs.field(default="need", validator=_one_of(CLIENT_AUTH))
-    """With an authority: whether clients "need" a certificate, may show one ("want"), or "none"."""
     tls_peers: str | None = attrs.field(
         default=None, kw_only=True, validator=attrs.validators.optional(_one_of(TLS_PEERS))
     )
-    """With an authority, while links begin to be encrypted, or cease to be: "accept" takes them in
-    clear, too, and opens them so; "want" takes both, and opens them with TLS. None: as "need"."""
+    """None acts like "need", but is also allowed without `tls_authority`."""
     tick_ms: int = attrs.field(default=2000, validator=_between(20, 600_000))
-    """Unit of session timeouts in ms: 2 to 20 ticks, as in ZooKeeper."""
     session_min_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
-    """Session timeouts are at least so long, and at least two ticks."""
     session_max_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
-    """They are at most so long; 0: 20 ticks."""
+    """0 means 20 ticks."""
     heartbeat_ms: int = attrs.field(default=100, validator=_between(5, 60_000))
-    """How often a leader is heard and reports are sent, in ms."""
     election_ms: int = attrs.field(default=1000, validator=_between(20, 600_000))
-    """Silence after which a follower stands for election, in ms."""
     quorums: str = "majority"
-    """The text form of a quorum system over the voters, as it prints itself."""
     readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
-    """How a member votes again that lost its disk: "auto", when the new one has caught up, or
-    "manual", by `coord member readmit`."""
     join: str = ""
-    """Servers of a running ensemble, as clients name them. Then `replicas` names this one alone: a
-    new replica asks there who the others are, and from then on its own log tells."""
     ttl: bool = False
-    """Replicated at the founding: whether znodes with a time to live may be created."""
     super_digest: str = ""
-    """Replicated at the founding: "super:<base64 of a hash>" of the super user; empty: none."""
     digest_algorithm: str = attrs.field(default="", kw_only=True)
-    """Replicated at the founding: what passwords are hashed with, as "SHA3-256"; several with
-    commas between them. Empty: SHA-1, or what a restored backup names."""
     super_users: tuple[str, ...] = ()
-    """Who else is a super user at this replica: "x509:CN=…", "sasl:…", "digest:user:hash"."""
     require_auth: tuple[str, ...] = ()
-    """Schemes by one of which clients must show who they are, "sasl", "digest" or "x509", before
-    this replica answers them; none: they need not."""
     local_sessions: str = attrs.field(default=MODES[0], validator=_one_of(MODES))
-    """Whether this replica alone knows new sessions: "off"; "upgrade", until they create an
-    ephemeral znode; "keep", for ever, so that they may create none."""
     outstanding_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
-    """Writes of this replica's clients that may wait to be applied; 0: as many as their bytes
-    allow."""
     request_bytes_max: int = attrs.field(
         default=FRAME_BYTES_MAX, validator=_between(FRAME_BYTES_MAX, REQUEST_BYTES_MAX)
     )
-    """The longest request, and so the largest znode, that this replica takes of its clients."""
     connects_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
-    """Clients that may ask this replica for a session at once; 0: all that come."""
     connects_per_s: int = attrs.field(default=1000, validator=_between(1, 1_000_000_000))
-    """With `connects_max`: so many more may in each second after that."""
     connections_per_host: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
-    """So many connections each client's host may have to this replica; 0: as many as it likes."""
     four_letter_words: tuple[str, ...] = ("*",)
-    """Those that this replica answers, beside `tell` and `isro`; "*": all."""
     audit: bool = False
-    """Whether the log tells who changed what, for each write of this replica's clients."""
     sasl_users: dict[str, str] = attrs.field(factory=dict, repr=False)
-    """Who may log in by SASL (DIGEST-MD5) at this replica: user -> password."""
     sasl_keytab: Path | None = None
-    """File with the keys of this replica's service in Kerberos; None: no ticket is taken."""
     sasl_names: str = attrs.field(default=NAMES[0], validator=_one_of(NAMES))
-    """What ACLs call who has a ticket: the principal, or a part of it."""
 
     @property
     def is_alone(self) -> bool:
-        """Whether there is no other replica."""
         return len(self.replicas) == 1 and not self.join
 
     @property
     def session_timeouts_ms(self) -> tuple[int, int]:
-        """The shortest and the longest that clients get, whatever they ask for."""
+        """The shortest and the longest timeout that a client gets."""
         least_ms = max(self.session_min_ms, 2 * self.tick_ms)
         return least_ms, max(self.session_max_ms or 20 * self.tick_ms, least_ms)
 
     @property
     def digest_algorithms(self) -> Algorithms:
-        """Those that the file names; raises ValueError."""
+        """The algorithms that the file names; raises ValueError."""
         return algorithms_in(self.digest_algorithm) if self.digest_algorithm else ()
 
     @property
     def own(self) -> ReplicaConfig:
-        """This replica's line."""
         return next(replica for replica in self.replicas if replica.id == self.id)
 
     @property
     def reached(self) -> tuple[str, str] | None:
-        """Where other replicas and clients reach this one; None: its file does not know it."""
+        """The peer and client address to publish; None if the file has only a wildcard."""
         peer, client = self.own.peer, self.own.client
         if peer.is_wildcard and not self.is_alone:
             return None
@@ -209,7 +157,7 @@ class Config:
 
     @property
     def listen(self) -> Address | None:
-        """Where clients are listened for that do not speak TLS; None: nowhere."""
+        """The address for clients without TLS; None if there is none."""
         tls, told = self.tls_client_address, self.own.client
         if self.client_address is None and tls and told and tls.port == told.port:
             return None
@@ -217,7 +165,7 @@ class Config:
 
     @property
     def places(self) -> dict[str, Address]:
-        """Where this replica listens, by the keys that say so."""
+        """The listening addresses, by their keys."""
         found = {
             "client_address" if self.client_address else "client": self.listen,
             "tls_client_address": self.tls_client_address,
@@ -231,21 +179,21 @@ class Config:
 
     @property
     def peer_place(self) -> tuple[str, Address]:
-        """Where this replica listens for others, once there are any, and the key that says so."""
+        """The key and the value of the address at which this replica listens for peers."""
         if self.peer_address is not None:
             return "peer_address", self.peer_address
         return "peer", self.own.peer
 
     @property
     def doubts(self) -> list[str]:
-        """What can be meant so, but hardly is: a sentence for each.
+        """A warning for each setting that is valid, but probably a mistake.
 
-        Where this replica itself is reached, the files of the others tell, if there are any.
+        A wildcard in this replica's own table is fine if the files of others give its address.
         """
         text = (
-            '{0} = "{1}" of replica {2} is what others are told, and nobody can dial it: write the'
-            ' address that they use (in a zoo.cfg behind server.{2}=), and {0}_address = "{1}" for'
-            " where to listen"
+            '{0} = "{1}" of replica {2} is published, but nobody can dial it: write the address'
+            ' that others use (in a zoo.cfg behind server.{2}=), and {0}_address = "{1}" for where'
+            " to listen"
         )
         found = [
             text.format(key, address, item.id)
@@ -263,7 +211,6 @@ class Config:
 
     @property
     def tls(self) -> CredentialFiles | None:
-        """What TLS takes; None: it is not used."""
         if self.tls_certificate is None or self.tls_key is None:
             return None
         return CredentialFiles(
@@ -272,32 +219,28 @@ class Config:
 
     @property
     def has_tls_peers(self) -> bool:
-        """Whether other replicas may come with TLS; then they show certificates."""
         return self.tls_authority is not None
 
     @property
     def takes_plain_peers(self) -> bool:
-        """Whether other replicas may come in clear."""
         return not self.has_tls_peers or self.tls_peers in ("accept", "want")
 
     @property
     def dials_in_clear(self) -> bool:
-        """Whether this replica opens its links without TLS."""
         return not self.has_tls_peers or self.tls_peers == "accept"
 
     @property
     def voters(self) -> tuple[int, ...]:
-        """The ids of the voters, ascending."""
         return tuple(sorted(item.id for item in self.replicas if item.role == "voter"))
 
     @property
     def has_other_voters(self) -> bool:
-        """Whether another replica may lead, and hand out its state."""
+        """Whether another replica can lead, and send this one a snapshot."""
         return bool(self.join or set(self.voters) - {self.id})
 
     @property
     def members(self) -> tuple[EnsembleMember, ...]:
-        """All replicas as consensus knows them; their disk ids are not known here."""
+        """The replicas in the form that consensus uses, with 0 for the unknown disk ids."""
         roles = {"voter": MemberRole.VOTER, "observer": MemberRole.OBSERVER}
         return tuple(
             EnsembleMember(item.id, 0, roles[item.role], str(item.peer), str(item.client or ""))
@@ -306,7 +249,7 @@ class Config:
 
     @property
     def shown(self) -> tuple[tuple[str, str], ...]:
-        """What the word `conf` tells, under ZooKeeper's names where it has them."""
+        """The output of the word `conf`, under ZooKeeper's names where it has them."""
         places = {"clientPort": self.listen, "secureClientPort": self.tls_client_address}
         least_ms, greatest_ms = self.session_timeouts_ms
         return (
@@ -323,16 +266,18 @@ class Config:
         )
 
 
-def _text(value: object) -> str:
-    if not isinstance(value, str):
-        raise ValueError(f"{value!r} is not a text")  # noqa: TRY004
+def _checked(kind: type, fault: str, value: object) -> Any:
+    if not isinstance(value, kind) or isinstance(value, bool) != (kind is bool):
+        raise ValueError(f"{value!r} is {fault}")
     return value
 
 
+_text = partial(_checked, str, "not a string")
+_integer = partial(_checked, int, "not a whole number")
+
+
 def _texts(value: object) -> tuple[str, ...]:
-    if not isinstance(value, list):
-        raise ValueError(f"{value!r} is not a list of texts")  # noqa: TRY004
-    return tuple(_text(each) for each in value)
+    return tuple(map(_text, _checked(list, "not a list of strings", value)))
 
 
 def _tables(value: object) -> list[dict[str, Any]]:
@@ -341,20 +286,8 @@ def _tables(value: object) -> list[dict[str, Any]]:
     raise ValueError("each one is a table of its own, and begins with a line [[replicas]]")
 
 
-def _integer(value: object) -> int:
-    if isinstance(value, bool) or not isinstance(value, int):
-        raise ValueError(f"{value!r} is not a whole number")  # noqa: TRY004
-    return value
-
-
 def _milliseconds(value: object) -> int:
-    return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else _integer(value)
-
-
-def _boolean(value: object) -> bool:
-    if not isinstance(value, bool):
-        raise ValueError(f"{value!r} is neither true nor false")  # noqa: TRY004
-    return value
+    return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else int(_integer(value))
 
 
 def _path(value: object) -> Path:
@@ -364,19 +297,16 @@ def _path(value: object) -> Path:
 _READERS: dict[object, Callable[[object], object]] = {
     int: _integer,
     str: _text,
-    bool: _boolean,
+    bool: partial(_checked, bool, "neither true nor false"),
     Path: _path,
     Address: Address.parse,
     tuple[str, ...]: _texts,
 }
-"""Type of a field -> what makes it of a value of TOML, or raises ValueError."""
+"""Converts a TOML value to a field's type, or raises ValueError."""
 
 
 def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
-    """Return the object for a table, or add its faults and return None.
-
-    where: the key of the table; "" for the file.
-    """
+    """Build `cls` from a table, or add to `faults` and return None. `where` is the table's key."""
     fields, values, before = attrs.fields_dict(cls), {}, len(faults)
     above = f"{where}." if where else ""
     for name, field in fields.items():
@@ -399,7 +329,7 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
 
 
 def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
-    """Return the value of a field; raise ValueError, or add the faults of its tables."""
+    """Convert a field's value; raises ValueError. Faults in nested tables go to `faults`."""
     kind: object = field.type
     if kind == tuple[ReplicaConfig, ...]:
         return tuple(
@@ -408,7 +338,7 @@ def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> o
         )
     if kind == dict[str, str]:
         return _table_of_texts(value, field.name, faults)
-    if isinstance(kind, UnionType):  # with None
+    if isinstance(kind, UnionType):  # X | None
         return None if value is None else _READERS[get_args(kind)[0]](value)
     return _milliseconds(value) if field.name.endswith("_ms") else _READERS[kind](value)
 
@@ -418,7 +348,7 @@ def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, s
         raise ValueError('is not a table: write {name = "text"}')  # noqa: TRY004
     for key, each in value.items():
         if not isinstance(each, str):
-            faults.append(f"{where}.[{key}]: {each!r} is not a text")
+            faults.append(f"{where}.[{key}]: {each!r} is not a string")
     return dict(value)
 
 
@@ -438,13 +368,10 @@ def load(path: Path) -> Config:
 
 
 def _translated(found: ZooCfg) -> Config:
-    """Return the configuration in a file of ZooKeeper."""
     if found.faults:
         raise ConfigError([f"a configuration file of ZooKeeper: {each}" for each in found.faults])
     if found.unused:
-        LOG.warning(
-            "read as a file of ZooKeeper; without a meaning here: %s", ", ".join(found.unused)
-        )
+        LOG.warning("read as a file of ZooKeeper; ignored keys: %s", ", ".join(found.unused))
     if found.admin_closed_by:
         LOG.warning(
             "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"
@@ -456,7 +383,7 @@ def _translated(found: ZooCfg) -> Config:
 
 
 def structure(raw: dict[str, Any]) -> Config:
-    """Check what a configuration file holds; raises ConfigError with every fault found."""
+    """Build a `Config` from parsed TOML; raises ConfigError with every fault found."""
     faults: list[str] = []
     config: Config = _record(Config, raw, "", faults)
     faults = faults or list(_contradictions(config))
@@ -468,13 +395,13 @@ def structure(raw: dict[str, Any]) -> Config:
 def _contradictions(config: Config) -> Iterator[str]:
     ids = [replica.id for replica in config.replicas]
     for number in sorted({number for number in ids if ids.count(number) > 1}):
-        yield f"replicas: id {number} stands {ids.count(number)} times; each id is used once"
+        yield f"replicas: id {number} appears {ids.count(number)} times; each id is used once"
     if config.id not in ids:
         listed = ", ".join(map(str, ids)) or "none"
         yield f"id = {config.id} is not among the replicas (listed: {listed})"
     places = [str(place) for item in config.replicas for place in (item.peer, item.client) if place]
     for place in sorted({place for place in places if places.count(place) > 1}):
-        yield f"replicas: address {place} stands more than once; each needs its own"
+        yield f"replicas: address {place} appears more than once; each needs its own"
     yield from _shared_addresses(config, places, is_member=config.id in ids)
     yield from _tls_faults(config)
     yield from _client_faults(config)
@@ -495,7 +422,6 @@ def _contradictions(config: Config) -> Iterator[str]:
 
 
 def _client_faults(config: Config) -> Iterator[str]:
-    """What is said of clients: their sessions, who they are, and what they may ask."""
     if 0 < config.session_max_ms < config.session_min_ms:
         yield (
             f"session_max_ms = {config.session_max_ms} is less than session_min_ms = "
@@ -539,17 +465,16 @@ def _console_faults(config: Config) -> Iterator[str]:
 
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
-    """An address at which two things would listen."""
+    """Find the addresses at which two things would listen."""
     taken = {*places, str(config.client_address)}
-    tls, admin = config.tls_client_address, config.admin_address
+    tls, admin, metrics = config.tls_client_address, config.admin_address, config.metrics_address
     if tls is not None and str(tls) in taken:
-        # Clients may be told the address for TLS, if nothing else listens there.
+        # The published client address may be the TLS one, if nothing else listens there.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)
         if not is_told:
             yield f"tls_client_address = {tls} is the address of something else"
     if admin is not None and str(admin) in {*taken, str(tls)}:
         yield f"admin_address = {admin} is the address of something else"
-    metrics = config.metrics_address
     if metrics is not None and str(metrics) in {*taken, str(tls), str(admin)}:
         yield f"metrics_address = {metrics} is the address of something else"
     clients = config.listen if is_member else config.client_address

@@ -1,19 +1,17 @@
-"""What a replica shows over TLS, and whom it believes: the one place that makes TLS contexts.
+"""Builds a replica's TLS contexts, and checks its certificates.
 
 Rules
-
-1. TLS 1.2 or later. Nothing is resumed or renegotiated: each connection shows its certificates
-   anew, so one that has expired meanwhile opens none.
-2. Replicas believe each other only with a certificate of the authority that names the host at
-   which the configuration has them; nothing but the names of the certificate is asked about that.
-3. Files that change are read again before the next handshake. What cannot be used then is tried
-   again, and those from before stay in use. `coord.tasks.reporting` says so when they change: the
-   next handshake may be that of a replica that has just lost its links.
-4. A certificate that others would refuse is refused at the start: it is tried here first, by a
-   handshake of this replica with itself. One whose time is still to come is waited for: a host may
-   start with a clock that is behind, until NTP sets it.
-5. It is told long before that a certificate ends. Links live on when it has, so nothing would be
-   seen of it until one is lost, and with certificates of one day that may be all of them.
+1. TLS 1.2 or later, without resumption or renegotiation. Each connection shows its certificate, so
+   an expired one opens no connection.
+2. A replica trusts a peer only if the authority signed its certificate, and the subjectAltName
+   names the peer's configured host.
+3. Changed files are read again before the next handshake. If they are unusable, the previous ones
+   stay in use and the read is retried. `coord.tasks.reporting` logs this at once, since the next
+   handshake may come only after the replica has lost its links.
+4. At its start a replica shakes hands with itself, and refuses a certificate that others would
+   refuse. It waits for one that is not valid yet: the host's clock may be behind until NTP sets it.
+5. A replica warns long before a certificate expires. Open links survive the expiry and hide it, and
+   certificates that were made on the same day expire together.
 """
 
 import contextlib
@@ -35,79 +33,70 @@ CLIENT_AUTH = {
     "want": ssl.CERT_OPTIONAL,
     "need": ssl.CERT_REQUIRED,
 }
-"""Whether clients must show a certificate; ZooKeeper's words (ssl.clientAuth)."""
+"""Whether clients must show a certificate, in the words of ZooKeeper's ssl.clientAuth."""
 SOON_S: Final = 30 * 86400
-"""So long before its end a certificate is to be renewed, or for the last fifth of its time: what
-renews those of a day or a week by itself does so before."""
+"""The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
+shorter. Tools that renew short-lived certificates act earlier than that."""
 HINTS: Final = {
-    "unable to get local issuer certificate": ": who signed it is neither behind it in"
-    " this file, nor in tls_authority",
+    "unable to get local issuer certificate": ": its issuer is neither in this file"
+    " nor in tls_authority",
     "unsuitable certificate purpose": ": replicas show it as servers and as clients; if it has an"
     " extendedKeyUsage, that needs both serverAuth and clientAuth",
 }
-"""What OpenSSL leaves out, by its own words."""
+"""Hints to append to OpenSSL's messages."""
 _NOT_YET_VALID: Final = 9
 """X509_V_ERR_CERT_NOT_YET_VALID"""
 
 
 @frozen
 class CredentialFiles:
-    """Where the certificates of one replica are; all in PEM."""
+    """The PEM files of one replica."""
 
     certificate: Path
-    """Its own certificate, and those that lead to the authority's, if there are any between."""
+    """The replica's certificate, followed by any intermediate ones."""
     key: Path
-    """The certificate's key, not encrypted."""
     authority: Path | None
-    """Certificates of who signs those of the replicas and clients; None: nobody is asked."""
+    """The authorities that sign replicas and clients; None: nobody is asked for a certificate."""
     client_auth: str
-    """A key of `CLIENT_AUTH`; of no effect without an authority."""
 
     @property
     def paths(self) -> tuple[Path | None, ...]:
-        """All of them."""
         return (self.certificate, self.key, self.authority)
 
     @property
     def stamps(self) -> list[tuple[int, ...]]:
-        """What tells whether one has changed."""
         return stamps(self.paths)
 
 
 @frozen
 class Contexts:
-    """A context for each way in which a connection comes about."""
-
     client_listener: ssl.SSLContext
-    """For connections of clients."""
     peer_listener: ssl.SSLContext
-    """For links that another replica opens."""
     peer_dialer: ssl.SSLContext
-    """For links that this replica opens."""
     shown: Mapping[str, Any] = attrs.field(factory=dict)
-    """The replica's certificate, as `getpeercert` tells it to the others."""
+    """The replica's certificate, as `getpeercert` returns it to the others."""
 
 
 class CredentialError(ValueError):
-    """The files are of no use; one sentence for each fault, beginning with its key."""
+    """The files are unusable. Each fault is one sentence that begins with its key."""
 
     def __init__(self, faults: list[str], *, is_early: bool = False) -> None:
         super().__init__("; ".join(faults))
         self.faults = faults
         self.is_early = is_early
-        """Whether they will be of use, by this host's clock: it may begin in the past."""
+        """Whether the only fault is that the certificate is not valid yet."""
 
 
 def contexts(files: CredentialFiles) -> Contexts:
-    """Read the files; raises CredentialError with all that is wrong with them."""
+    """Read the files; raises CredentialError with all their faults."""
     try:
         made = Contexts(
             _context(ssl.PROTOCOL_TLS_SERVER, files, CLIENT_AUTH[files.client_auth]),
             _context(ssl.PROTOCOL_TLS_SERVER, files, ssl.CERT_REQUIRED),
             _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED),
         )
-        return attrs.evolve(made, shown=_tried(files, made))
-    except (OSError, ValueError) as error:  # whatever it is: files may change while they are read
+        return attrs.evolve(made, shown=_self_handshake(files, made))
+    except (OSError, ValueError) as error:  # files may change while they are read
         faults = pem_faults(files.certificate, files.key, files.authority)
         told = [f"tls_{name} = {path}: {fault}" for name, path, fault in faults]
         is_early = getattr(error, "verify_code", 0) == _NOT_YET_VALID and not told
@@ -117,18 +106,16 @@ def contexts(files: CredentialFiles) -> Contexts:
 
 
 def _why(error: Exception) -> str:
-    """Say why others would refuse the replica's certificate."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_message + HINTS.get(error.verify_message, "")
     return reason_of(error) if isinstance(error, ssl.SSLError) else str(error)
 
 
 def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
-    """Say what others will refuse, now or soon (rule 5); "" when all is well.
+    """Describe what others will refuse, now or soon (rule 5); "" if nothing.
 
-    Raises CredentialError where the files cannot be used at all.
-
-    host: where the other replicas dial this one; "" where they ask for no certificate.
+    `host` is the name that peers dial, or "" if they ask for no certificate. Raises CredentialError
+    if the files are unusable.
     """
     made = contexts(files)
     if host and not names_host(made.shown, host):
@@ -146,11 +133,11 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
 
 
 def _signers(files: CredentialFiles, issuer: object) -> Iterator[tuple[str, Path, dict[str, Any]]]:
-    """Yield who may have signed the replica's certificate, and who those, up to an authority's."""
+    """Yield the possible signers of the replica's certificate, up to an authority."""
     keys = {"tls_certificate": files.certificate, "tls_authority": files.authority}
     held = [(key, path, each) for key, path in keys.items() if path for each in _authorities(path)]
     issuers = [issuer]
-    for name in issuers:  # it grows on the way
+    for name in issuers:  # the list grows during the loop
         for key, path, found in held:
             if found["subject"] == name:
                 yield key, path, found
@@ -159,32 +146,20 @@ def _signers(files: CredentialFiles, issuer: object) -> Iterator[tuple[str, Path
 
 
 def _authorities(path: Path) -> list[dict[str, Any]]:
-    """Return the certificates in a file that may sign others."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    with contextlib.suppress(OSError):  # it changes just now: the next look will see
+    with contextlib.suppress(OSError):  # the file is being replaced; the next look reads it
         context.load_verify_locations(**authorities_in(path))
     return context.get_ca_certs()
 
 
-class Credentials:
-    """The contexts in use (rule 3)."""
-
-    def __init__(
-        self,
-        files: CredentialFiles,
-        now_s: Callable[[], float] = time.monotonic,
-    ) -> None:
-        """Read the files; raises CredentialError."""
-        self._kept = Renewed(files.paths, lambda: contexts(files), lambda _fault: None, now_s)
-
-    @property
-    def contexts(self) -> Contexts:
-        """Those for the next handshake."""
-        return self._kept.newest
+def renewed(
+    files: CredentialFiles, now_s: Callable[[], float] = time.monotonic
+) -> Renewed[Contexts]:
+    """Return contexts that follow their files (rule 3); raises CredentialError."""
+    return Renewed(files.paths, lambda: contexts(files), lambda _fault: None, now_s)
 
 
 def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl.SSLContext:
-    """Make one context by rules 1 and 2."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
@@ -194,15 +169,16 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
     load_identity(context, files.certificate, files.key)
     if files.authority is not None:
         context.load_verify_locations(**authorities_in(files.authority))
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # it need not be self-signed
+        # the authority need not be self-signed
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.verify_mode = mode
     return context
 
 
-def _tried(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
-    """Show the certificate as others see it (rule 4); raises SSLError where they refuse it."""
+def _self_handshake(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
+    """Return the certificate as others see it (rule 4); raises SSLError if they would refuse it."""
     if files.authority is None:
-        # Clients decide whose certificates they believe: here only its time is looked at.
+        # Clients choose their own authorities, so only the validity period is checked.
         dialer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         dialer.load_verify_locations(**authorities_in(files.certificate))
         dialer.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -223,7 +199,7 @@ def _tried(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
 
 
 def names_host(certificate: Mapping[str, Any], host: str) -> bool:
-    """Tell whether a certificate, as `getpeercert` gives it, names a host or address (rule 2)."""
+    """Whether a certificate from `getpeercert` names a host or an IP address (rule 2)."""
     return any(
         _is_address(name, host) if kind == "IP Address" else _is_name(name, host)
         for kind, name in certificate.get("subjectAltName", ())
@@ -239,7 +215,7 @@ def _is_address(name: str, host: str) -> bool:
 
 
 def _is_name(name: str, host: str) -> bool:
-    """A star stands for the first label, and for nothing else."""
+    """A wildcard matches the first label only."""
     name, host = name.lower().rstrip("."), host.lower().rstrip(".")
     if name.startswith("*."):
         first, _dot, host = host.partition(".")
@@ -258,32 +234,30 @@ KEYWORDS = {
     "domainComponent": "DC",
     "userId": "UID",
 }
-"""The attributes that have a name of their own in RFC 2253."""
+"""The attributes that have a keyword in RFC 2253."""
 _VERSION: Final = 0xA0
 _LONG: Final = 0x80
 
 
 def subjects_of(certificate: Mapping[str, Any], der: bytes | None) -> tuple[str, ...]:
-    """Return what ACLs of the scheme x509 may call the subject of a certificate; (): it has none.
+    """Return the names that x509 ACLs may use for a certificate's subject; () without one.
 
-    certificate: as `getpeercert` tells it. der: all of it; None: there is no certificate.
-
-    First comes what ZooKeeper calls it. There, attributes that RFC 2253 has no keyword for are
-    numbers, and so are their values. ACLs may also have them as releases of coord wrote them, under
-    the names that OpenSSL gives them.
+    `certificate` and `der` are the two forms that `getpeercert` returns. The first name is
+    ZooKeeper's, which writes attributes without a keyword as numbers. The second uses OpenSSL's
+    names for them, as ACLs from earlier releases of coord do.
 
     Source: javax/security/auth/x500/X500Principal.getName (RFC 2253).
     """
     if der is None:
         return ()
-    zookeepers, before = [], []
+    numbered, named = [], []
     subject = certificate.get("subject", ())
     for name, numbers in zip(subject, _subject_in_numbers(der), strict=True):
         texts = [f"{KEYWORDS.get(kind, kind)}={_escaped(value)}" for kind, value in name]
         parts = zip(name, texts, numbers, strict=True)
-        zookeepers.append("+".join([t if kind in KEYWORDS else n for (kind, _), t, n in parts]))
-        before.append("+".join(texts))
-    both = (",".join(reversed(names)) for names in (zookeepers, before) if names)
+        numbered.append("+".join([t if kind in KEYWORDS else n for (kind, _), t, n in parts]))
+        named.append("+".join(texts))
+    both = (",".join(reversed(names)) for names in (numbered, named) if names)
     return tuple(dict.fromkeys(both))
 
 
@@ -291,7 +265,7 @@ def _subject_in_numbers(der: bytes) -> Iterator[list[str]]:
     """Yield the parts of a certificate's subject, each with its attributes as number=#value."""
     ((_, certificate),) = _elements(der)
     content = next(_elements(certificate))[1]
-    # Before the subject: a version, if any, serial number, algorithm, issuer and validity.
+    # The subject follows an optional version, serial number, algorithm, issuer and validity.
     fields = [value for whole, value in _elements(content) if whole[0] != _VERSION]
     for _, name in _elements(fields[4]):
         attributes = (list(_elements(attribute)) for _, attribute in _elements(name))
@@ -299,11 +273,11 @@ def _subject_in_numbers(der: bytes) -> Iterator[list[str]]:
 
 
 def _elements(der: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the elements in a value of DER: each whole, and its own value."""
+    """Yield each DER element twice: with its header, and without."""
     at = 0
     while at < len(der):
         start, length = at + 2, der[at + 1]
-        if length > _LONG:  # it is the number of bytes that the length takes
+        if length > _LONG:  # the low bits count the bytes of the length
             start += length - _LONG
             length = int.from_bytes(der[at + 2 : start])
         end = start + length
@@ -312,7 +286,7 @@ def _elements(der: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _dotted(kind: bytes) -> str:
-    """Return an object identifier as it is written, from its value in DER."""
+    """Decode an object identifier from DER."""
     numbers = [0]
     for byte in kind:
         numbers[-1] = numbers[-1] << 7 | byte & 0x7F
@@ -323,6 +297,6 @@ def _dotted(kind: bytes) -> str:
 
 
 def _escaped(value: str | bytes) -> str:
-    if isinstance(value, bytes):  # as of the attribute x500UniqueIdentifier
+    if isinstance(value, bytes):  # as in x500UniqueIdentifier
         return f"#{value.hex()}"
     return "".join(f"\\{char}" if char in ',=+<>#;"\\' else char for char in value.strip())

@@ -1,7 +1,7 @@
-"""Configuration drift: where a replica's file says something else than what rules in its ensemble.
+"""Finds where a replica's file differs from the ensemble's configuration.
 
-The ensemble's configuration is in its log since the founding; a file counts no more for what stands
-there. Somebody who has changed a file, or copied one, believes that it does.
+After the founding, the configuration in the log overrides the file. An operator who edits or copies
+a file may not expect that.
 """
 
 import json
@@ -15,34 +15,35 @@ from coord.operations.ensemble import is_for_listening
 from coord.state.genesis import Settings
 
 _ANOTHER_SUPER: Final = (
-    'another one rules (if its password is lost, see "A forgotten super password" in operations.md)'
+    'the ensemble has another (if its password is lost, see "A forgotten super password" in'
+    " operations.md)"
 )
 
 
-def drift(config: Config, ruling: Configuration) -> tuple[str, ...]:
-    """Return a few words for each difference: the key, its value here, and the one that rules."""
+def drift(config: Config, in_force: Configuration) -> tuple[str, ...]:
+    """Describe each difference: the key, its value in the file, and its value in the ensemble."""
     return (
-        *_compared("quorums", config.quorums, ruling.quorums),
-        *_members(config, ruling),
-        *(_settings(config, ruling.settings) if ruling.settings else ()),
+        *_compared("quorums", config.quorums, in_force.quorums),
+        *_members(config, in_force),
+        *(_settings(config, in_force.settings) if in_force.settings else ()),
     )
 
 
-def _members(config: Config, ruling: Configuration) -> Iterator[str]:
-    ours, theirs = ({member.id: member for member in each.members} for each in (config, ruling))
+def _members(config: Config, in_force: Configuration) -> Iterator[str]:
+    ours, theirs = ({member.id: member for member in each.members} for each in (config, in_force))
     for replica in sorted(ours.keys() | theirs.keys()):
         own, other = ours.get(replica), theirs.get(replica)
         if own is None:
-            yield f"replica {replica} is a member, and is not listed here"
+            yield f"replica {replica} is a member, but is not listed here"
         elif other is None:
-            yield f"replica {replica} is listed here, and is no member"
+            yield f"replica {replica} is listed here, but is not a member"
         else:
             yield from _member(own, other)
 
 
 def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
     place = f"replica {own.id}:"
-    # Where a replica only says that it listens, the files of the others tell where that is.
+    # A wildcard address only says where to listen. The other files give the real address.
     if not is_for_listening(own.peer_address):
         yield from _compared(f"{place} peer", own.peer_address, other.peer_address)
     if not is_for_listening(own.client_address):
@@ -51,7 +52,7 @@ def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
 
 
 def _role(member: EnsembleMember) -> str:
-    """Return the role as a file has it: who is to vote when it has caught up is a voter there."""
+    """A file lists a learner as a voter."""
     return "observer" if member.role == MemberRole.OBSERVER else "voter"
 
 
@@ -61,13 +62,13 @@ def _settings(config: Config, encoded: bytes) -> Iterator[str]:
     if config.digest_algorithms:
         named, used = config.digest_algorithms, settings.digest_algorithms
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
-    # A file need not hold it. The hash of a password is no text for a log.
+    # The file may omit the digest. A password's hash must not appear in the log.
     if config.super_digest not in ("", settings.super_digest):
-        ruling = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
-        yield f"super_digest: {ruling}"
+        in_force = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
+        yield f"super_digest: {in_force}"
 
 
-def _compared(key: str, here: object, ruling: object) -> Iterator[str]:
-    if here != ruling:
-        own, other = (json.dumps(value, ensure_ascii=False) for value in (here, ruling))
-        yield f"{key} = {own} here, {other} rules"
+def _compared(key: str, here: object, in_force: object) -> Iterator[str]:
+    if here != in_force:
+        own, other = (json.dumps(value, ensure_ascii=False) for value in (here, in_force))
+        yield f"{key} = {own} here, {other} in the ensemble"

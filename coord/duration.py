@@ -1,4 +1,4 @@
-"""Times as people write them: "10s", "250ms", "1h30m", "30d", or a number alone."""
+"""Parses durations as people write them: "10s", "250ms", "1h30m", "30d", or a bare number."""
 
 import re
 from typing import Final
@@ -6,17 +6,12 @@ from typing import Final
 from coord.lazy import lazy_pattern
 
 SECONDS_OF: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-"""What the units stand for."""
-
 _NUMBER: Final = r"(?:\d+(?:\.\d*)?|\.\d+)(?:e\d+)?"
 _PART: Final = lazy_pattern(rf"({_NUMBER})\s*(ms|s|min|m|h|d)\s*")
 
 
 def seconds_of(text: str, unit: str = "s") -> float:
-    """Return a time in seconds; raises ValueError that says how times are written.
-
-    unit: that of a number which has none.
-    """
+    """Return the seconds, or raise ValueError. `unit` applies to a bare number."""
     written = text.strip()
     if re.fullmatch(_NUMBER, written):
         written += unit

@@ -1,9 +1,7 @@
-"""Names of files and folders as people write them: with `~`, `$NAME` and `${NAME}`, as in a shell.
+"""Expands `~`, `$NAME` and `${NAME}` in paths, as a shell does. `$$` is a dollar sign.
 
-`$$` is a dollar sign.
-
-What is not known is refused: a folder named "~" or "$DATA" would be made wherever the program runs,
-and after a start from another folder what is in it would seem to be gone.
+An unknown user or variable is refused. Otherwise a folder named "~" or "$DATA" would appear in the
+working directory, and its data would seem lost after a start from another directory.
 """
 
 import os
@@ -17,7 +15,7 @@ _VARIABLE: Final = lazy_pattern(r"\$(\$|\w+|\{[^}]*\})")
 
 
 def located(text: str) -> Path:
-    """Return the path that is meant; raises ValueError that names what is not known."""
+    """Return the expanded path; raises ValueError."""
     if not text.strip() or "\0" in text:
         raise ValueError(f"{text!r} is not the name of a file or folder")
     path = os.path.expanduser(_VARIABLE.sub(_value, text))
@@ -25,7 +23,7 @@ def located(text: str) -> Path:
         user = path.partition("/")[0]
         raise ValueError(f"{text!r}: no home folder is known for {user}; write the whole path")
     literal = Path(text).absolute()
-    if path != text and literal.exists():  # a release that expanded nothing may have made it
+    if path != text and literal.exists():  # an older release may have created it unexpanded
         raise ValueError(f"{text!r} means {path}, but {literal} is there: move it, or remove it")
     return Path(path)
 

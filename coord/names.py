@@ -1,14 +1,13 @@
-"""What the name of a host means: the one resolver of replicas, clients and commands.
+"""The resolver of host names for replicas, clients and commands.
 
 Rules
-
-1. A name is looked up each time that it is asked for: its addresses may change.
-2. A process remembers the last addresses of each name. It goes on with them when the look-up fails
-   or takes longer than FRESH_S; a late answer counts from the next time on. "No such name" is a
-   failure like any other: a name server that has just started says that, too.
-3. A name has one look-up at a time, in a daemon thread. The system's resolver cannot be cancelled,
-   and a look-up that hangs must neither pile up threads nor hold up the end of the process.
-4. A process may recall the addresses that an earlier one has found. A restart often comes with new
+1. A name is looked up at each use, because its addresses may change.
+2. The process remembers each name's last addresses. It uses them if a look-up fails or takes longer
+   than FRESH_S; a late answer counts from the next use. "No such name" is a failure like any other,
+   because a name server that has just started also says that.
+3. Each name has one look-up at a time, in a daemon thread. The system's resolver cannot be
+   cancelled, and a hanging look-up must neither pile up threads nor delay the process's exit.
+4. A process may recall addresses that an earlier process found. Restarts often come with new
    addresses, so the first look-up of such a name gets more time, RECALLED_S.
 """
 
@@ -26,23 +25,17 @@ import trio
 from coord.clock import monotonic
 
 FRESH_S: Final = 0.1
-"""How long a look-up is waited for, from its start, when the name has addresses from before."""
 RECALLED_S: Final = 2.0
-"""The same when those are an earlier process's."""
 FIRST_S: Final = 30.0
-"""The same when it has none. A resolver whose first server is dead asks the next one after 5 s, for
-each domain that it tries."""
+"""The wait for a name without known addresses. If the first name server is dead, the resolver asks
+the next after 5 s, for each search domain."""
 IN_NUMBERS: Final = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
-"""Asks no resolver."""
-
 _last: dict[str, tuple[str, ...]] = {}
-"""The last addresses of each name."""
 _newest: dict[str, "_LookUp"] = {}
-"""The newest look-up of each name."""
 
 
 class _LookUp:
-    """One call of the system's resolver, and those who wait for it."""
+    """One call of the system's resolver, and the callers that wait for it."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -54,7 +47,7 @@ class _LookUp:
     def run(self) -> None:
         try:
             found = socket.getaddrinfo(self.name, 0, type=socket.SOCK_STREAM)
-            # A link-local address comes with the number of its interface beside it.
+            # getnameinfo appends the interface to a link-local address.
             numbers = (socket.getnameinfo(place, IN_NUMBERS)[0] for *_, place in found)
             _last[self.name] = tuple(dict.fromkeys(numbers))
         except (OSError, UnicodeError) as error:
@@ -67,7 +60,7 @@ class _LookUp:
 
     @contextlib.contextmanager
     def waking(self, wake: Callable[[], object]) -> Iterator[float]:
-        """Have `wake` called at the end, from any thread; yield the seconds to wait for that."""
+        """Have any thread call `wake` when the look-up ends. Yield the seconds to wait."""
         self._waiting.add(wake)
         try:
             left_s = self._fresh_until - monotonic() if self.name in _last else FIRST_S
@@ -77,19 +70,19 @@ class _LookUp:
 
     def addresses(self) -> tuple[str, ...]:
         if self.name not in _last:
-            raise type(self._fault)(*self._fault.args)  # each has a traceback of its own
+            raise type(self._fault)(*self._fault.args)  # a copy, for a traceback per caller
         return _last[self.name]
 
 
 def _begin(name: str) -> _LookUp:
-    """Return the look-up that is under way, or a new one (rule 3)."""
+    """Return the running look-up, or start one (rule 3)."""
     fresh = _LookUp(name)
     before = _newest.get(name)
     if before is not None and not before.is_over:
         return before
     try:
         threading.Thread(target=fresh.run, name=f"coord looks up {name}", daemon=True).start()
-    except RuntimeError:  # the host gives this process no more threads
+    except RuntimeError:  # no thread is available
         fresh.run()
     _newest[name] = fresh
     return fresh
@@ -104,13 +97,13 @@ def _is_address(host: str) -> bool:
 
 
 def learn(host: str) -> None:
-    """Begin to look a host up: the DNS may be away when its addresses are needed."""
+    """Start a look-up in the background, in case the DNS is down when the name is needed."""
     if not _is_address(host):
         _begin(host)
 
 
 def is_known(host: str) -> bool:
-    """Whether the addresses of a host can be had without waiting for the DNS."""
+    """Whether `look_up` can answer without the DNS."""
     return host in _last or _is_address(host)
 
 
@@ -127,7 +120,6 @@ async def look_up(host: str) -> tuple[str, ...]:
 
 
 def look_up_blocking(host: str) -> tuple[str, ...]:
-    """As `look_up`, outside Trio."""
     if _is_address(host):
         return (host,)
     asked, over = _begin(host), threading.Event()
@@ -137,28 +129,27 @@ def look_up_blocking(host: str) -> tuple[str, ...]:
 
 
 def served_family(answers: Mapping[str, bool]) -> list[str]:
-    """Return the IP addresses of the family in which most have answered, of IPv4 in a tie.
+    """Return the addresses of the family in which most servers answered; IPv4 wins a tie.
 
-    A name often has addresses of both families for the same servers, which listen at one of them.
+    A name often has addresses of both families, while its servers listen at only one.
     """
     families = ([ip for ip in answers if (":" in ip) == is_six] for is_six in (False, True))
     return max(filter(None, families), key=lambda ips: sum(answers[ip] for ip in ips))
 
 
 def recall(addresses: Mapping[str, tuple[str, ...]]) -> None:
-    """Take these for the last addresses of names that have none yet (rule 4)."""
+    """Adopt an earlier process's addresses for names that have none yet (rule 4)."""
     for name, ips in addresses.items():
         if ips and all(map(_is_address, ips)):
             _last.setdefault(name, ips)
 
 
 def in_use() -> dict[str, tuple[str, ...]]:
-    """Return the last addresses of the names that this process has asked for."""
+    """Return the last addresses of the names that this process has looked up."""
     return {name: _last[name] for name in _newest.copy() if name in _last}
 
 
 def forget() -> None:
-    """Know no name any more."""
     _last.clear()
     _newest.clear()
 

@@ -1,8 +1,8 @@
-"""Certificates and keys as people have them in files: what is wrong, and when they are renewed.
+"""Reads PEM certificates and keys, explains their faults, and notices their renewal.
 
-OpenSSL leaves that to its reader. Of a handshake it gives the name of an alert; of a key with a
-password, of one in DER and of a file that was cut off it says "PEM lib", and no more. It
-reads ASCII only, while PowerShell writes UTF-16 and Notepad a byte order mark.
+OpenSSL explains little. It reports a failed handshake by an alert's name, and an encrypted, DER or
+truncated key as "PEM lib". It reads only ASCII, while PowerShell writes UTF-16 and Notepad a byte
+order mark.
 """
 
 import codecs
@@ -20,34 +20,30 @@ from coord.clock import monotonic
 
 _KEY: Final = b" PRIVATE KEY-----"
 _ENCRYPTED: Final = b"ENCRYPTED"
-"""Stands in the first line of such a key, or in the second one."""
+"""Appears in the first or second line of an encrypted key."""
 TRY_AGAIN_S: Final = 1.0
-"""Pause between two looks at files that cannot be used: by a clock that is a little slow, a new
-certificate is valid only in a moment, and then the file does not change any more."""
+"""Unusable files are retried even if unchanged: on a slow clock, a new certificate is valid
+late."""
 _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 
 
 def authorities_in(path: Path | None) -> dict[str, Any]:
-    """Return the arguments with which `ssl` trusts the certificates of a file."""
-    text = _narrowed(path)
+    """Return the arguments of `load_verify_locations` for a file."""
+    text = _as_ascii(path)
     return {"cafile": path} if text is None else {"cadata": text.decode()}
 
 
 def load_identity(context: ssl.SSLContext, certificate: Path, key: Path | None) -> None:
-    """Give a context its certificate and key; raises what `load_cert_chain` does.
-
-    key: None: it is in the file of the certificate.
-    """
+    """Call `load_cert_chain`. If `key` is None, the certificate's file holds the key."""
     with ExitStack() as stack:
         files = [_for_openssl(each, stack) for each in (certificate, key or certificate)]
-        context.load_cert_chain(files[0], files[1], password="")  # or the terminal is asked for one
+        context.load_cert_chain(files[0], files[1], password="")  # never prompt for a password
 
 
-def _narrowed(path: Path | None) -> bytes | None:
-    """Return the text of a PEM file in ASCII; None where OpenSSL should read the file itself.
+def _as_ascii(path: Path | None) -> bytes | None:
+    """Return a PEM file converted to ASCII; None if OpenSSL should read the file itself.
 
-    PEM has no other characters. So this also reads files whose parts differ in their encoding, as
-    PowerShell's `>>` makes them.
+    Dropping all other bytes also handles mixed encodings, which PowerShell's `>>` produces.
     """
     with suppress(OSError):
         data = path.read_bytes() if path is not None and path.is_file() else b""
@@ -58,12 +54,12 @@ def _narrowed(path: Path | None) -> bytes | None:
 
 
 def _for_openssl(path: Path, stack: ExitStack) -> Path:
-    """Return where OpenSSL can read a file once, until the stack ends.
+    """Return a path from which OpenSSL can read the file once, while the stack is open.
 
-    `ssl` takes a key from a path only. A pipe has a path, and keeps the key off the disk. Windows
-    has no such path: there the key is in a file of its owner's for that moment.
+    `ssl` takes a key only from a path. A pipe has a path and keeps the key off the disk. Windows
+    has no such path, so there the key is briefly in a private temporary file.
     """
-    if (text := _narrowed(path)) is None:
+    if (text := _as_ascii(path)) is None:
         return path
     reader, writer = os.pipe()
     stack.callback(os.close, reader)
@@ -82,10 +78,7 @@ def _for_openssl(path: Path, stack: ExitStack) -> Path:
 def pem_faults(
     certificate: Path | None, key: Path | None, authority: Path | None
 ) -> Iterator[tuple[str, Path, str]]:
-    """Yield the parameter, its path and a few words for all that is wrong with the files.
-
-    key: None: it is in the file of the certificate.
-    """
+    """Yield the parameter's name, its path and a description for each fault in the files."""
     named = {"certificate": certificate, "key": key, "authority": authority}
     is_pair_readable = certificate is not None
     for name, path in named.items():
@@ -94,20 +87,20 @@ def pem_faults(
             is_pair_readable &= name == "authority"
             yield name, path or Path(), fault
     if certificate is not None and is_pair_readable:
-        with suppress(OSError):  # one is replaced just now
+        with suppress(OSError):  # a file is being replaced
             yield from _pair_faults(certificate, key or certificate)
 
 
 _SAID: Final = {
     "peer did not return a certificate": "it shows no certificate",
     "wrong version number": "it does not speak TLS",
-    "unexpected eof while reading": "it ended the connection, as who does not speak TLS",
+    "unexpected eof while reading": "it ended the connection, and may not speak TLS",
 }
-"""What went wrong in a handshake, by OpenSSL's words."""
+"""Plain words for OpenSSL's handshake errors."""
 
 
 def reason_of(error: ssl.SSLError, own: str = "this replica") -> str:
-    """Say in a few words what went wrong in a handshake, as seen by `own`."""
+    """Describe a failed handshake from the side of `own`."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is refused: {error.verify_message}"
     words = (error.reason or str(error)).lower().replace("_", " ")
@@ -124,16 +117,16 @@ _in_use: "WeakSet[Renewed[Any]]" = WeakSet()
 
 
 def read_anew() -> None:
-    """Have all files of this process read before their next use, also those that look unchanged.
+    """Have this process reread all certificates before their next use, even unchanged ones.
 
-    `cp -p` keeps the time of a file, and some tools of deployment give all files the same one.
+    `cp -p` keeps a file's time, and some deployment tools give all files the same time.
     """
     for each in list(_in_use):
         each.expire()
 
 
 class Renewed(Generic[Made]):
-    """What is made of files, and anew when one changes: a program outlives its certificates."""
+    """A value that is built from files, and rebuilt whenever one of them changes."""
 
     def __init__(
         self,
@@ -142,7 +135,7 @@ class Renewed(Generic[Made]):
         warn: Callable[[str], None],
         now_s: Callable[[], float] = monotonic,
     ) -> None:
-        """`make` raises ValueError where it cannot, and so does this."""
+        """`make` raises ValueError for unusable files. Only this first call passes it on."""
         self._files = files
         self._make = make
         self._warn = warn
@@ -154,12 +147,12 @@ class Renewed(Generic[Made]):
         _in_use.add(self)
 
     def expire(self) -> None:
-        """Read the files before the next use; any thread may call this."""
+        """Reread the files before the next use. Any thread may call this."""
         self._try_again_s = -math.inf
 
     @property
     def newest(self) -> Made:
-        """Of the files as they are, or as they were when they were last of use."""
+        """The value from the present files, or from the last usable ones."""
         seen, now_s = stamps(self._files), self._now_s()
         if seen != self._seen or now_s >= self._try_again_s:
             self._seen, self._try_again_s = seen, math.inf
@@ -169,12 +162,12 @@ class Renewed(Generic[Made]):
                 self._try_again_s = now_s + TRY_AGAIN_S
                 if str(error) != self._fault:
                     self._fault = str(error)
-                    self._warn(f"the certificates from before stay in use: {error}")
+                    self._warn(f"the previous certificates stay in use: {error}")
         return self._made
 
 
 def stamps(files: Sequence[Path | None]) -> list[tuple[int, ...]]:
-    """Return what tells one state of these files from another: contents, and who may read them."""
+    """Return a value that changes with the files' contents or permissions."""
     return [_stamp(path) for path in files if path is not None]
 
 
@@ -187,7 +180,7 @@ def _stamp(path: Path) -> tuple[int, ...]:
 
 
 def _content(path: Path) -> bytes:
-    return _narrowed(path) or path.read_bytes()
+    return _as_ascii(path) or path.read_bytes()
 
 
 def _file_fault(path: Path, *, is_key: bool) -> str:
@@ -207,14 +200,14 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
     try:
         load_identity(context, certificate, key)
     except (OSError, ValueError) as error:
-        is_piped = getattr(error, "errno", None) == errno.ESPIPE  # `ssl` hides the reason then
+        is_piped = getattr(error, "errno", None) == errno.ESPIPE  # then `ssl` hides the reason
         if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
             raise
         reason, content = getattr(error, "reason", None), _content(key)
         is_usable = _KEY in content and _ENCRYPTED not in content
         if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
             yield "key", key, f"is not the key of the first certificate in {certificate}"
-        elif reason:  # as of a key that is too short to be safe
+        elif reason:  # for example, a key that is too short
             yield "certificate", certificate, reason.lower().replace("_", " ")
         elif _ENCRYPTED in content:
             yield "key", key, "has a password: `openssl pkey` takes it off"

@@ -1,20 +1,16 @@
-"""Who may log in by SASL, and how that is proved, as ZooKeeper's clients speak it.
+"""The server's side of SASL logins, as ZooKeeper's clients perform them.
 
-ZooKeeper's protocol does not say which mechanism a client means: one with a ticket of Kerberos
-(GSSAPI) shows it at once, one with a password (DIGEST-MD5) says nothing at first.
+The protocol does not name the mechanism. A client with a Kerberos ticket (GSSAPI) sends it in its
+first token. A client with a password (DIGEST-MD5) sends an empty first token.
 
-With a password see `coord.wire.digest_md5`. With a ticket:
+With a password (`coord.wire.digest_md5`), both sides prove by a hash that they know it. The hash is
+weak, so without TLS an eavesdropper can guess passwords against it. With a ticket (RFC 4752):
 
-    client  the ticket
-    server  proves itself, if it is asked to
-    client  nothing
-    server  how what follows may be protected: not at all; sealed
-    client  agrees; sealed
-
-The password does not travel: both ends prove with a hash that they know it. The hash is weak by
-now, so whoever hears a login can try passwords against it: over TLS nobody hears it.
-
-Source: RFC 4752.
+    client  sends the ticket
+    server  proves its identity, if asked to
+    client  sends an empty token
+    server  offers no security layer, in a wrapped message
+    client  agrees, in a wrapped message
 """
 
 import hmac
@@ -40,28 +36,26 @@ if TYPE_CHECKING:
     import gssapi
 
 NAMES: Final = ("name/host@REALM", "name@REALM", "name/host", "name")
-"""How much of a principal of Kerberos ACLs name."""
+"""The forms in which ACLs can name a Kerberos principal."""
 UNPROTECTED: Final = b"\x01\0\0\0"
-"""No layer of protection, and so no size of what it protects."""
+"""No security layer, and so a maximum message size of 0."""
 SHOWN_MAX: Final = 60
-"""So much of a user's name goes into the log."""
+"""The log shows at most this much of a user's name."""
 
 
 class KeytabError(Exception):
-    """Tickets cannot be accepted; one sentence that says why."""
+    """The keytab is unusable."""
 
 
 class DigestLogin(Login):
-    """One client's login with a password."""
-
     def __init__(self, passwords: Mapping[str, str], nonce: str) -> None:
-        """`passwords`: by user. `nonce`: a word that was never used before."""
+        """`passwords` maps users to their passwords. `nonce` must be new."""
         self._passwords = passwords
         self._nonce = nonce.encode()
         self._is_asked = False
 
     def step(self, token: bytes) -> tuple[bytes | None, str | None]:
-        """Ask for the proof, then look at it and return ours."""
+        """Send the challenge. In the second step, check the client's proof and return ours."""
         if not self._is_asked:
             self._is_asked = True
             form = b'realm="%b",nonce="%b",qop="auth",charset=utf-8,algorithm=md5-sess'
@@ -85,16 +79,14 @@ class DigestLogin(Login):
 
 
 class TicketLogin(Login):
-    """One client's login with a ticket of Kerberos."""
-
     def __init__(self, context: "gssapi.SecurityContext", form: str) -> None:
-        """`context`: of who accepts it. `form`: one of `NAMES`."""
+        """`form` is one of `NAMES`."""
         self._context = context
         self._form = form
         self._has_offered = False
 
     def step(self, token: bytes) -> tuple[bytes | None, str | None]:
-        """Look at the ticket, then agree on no protection."""
+        """Accept the ticket, then agree on no security layer."""
         import gssapi
 
         context = self._context
@@ -114,7 +106,7 @@ class TicketLogin(Login):
 
 
 def named(principal: str, form: str) -> str:
-    """Return what ACLs call a principal of Kerberos."""
+    """Return a Kerberos principal in the form that ACLs use."""
     name, _, realm = principal.partition("@")
     name, _, host = name.partition("/")
     shown = f"{name}/{host}" if host and "/host" in form else name
@@ -124,9 +116,9 @@ def named(principal: str, form: str) -> str:
 def logins(
     passwords: Mapping[str, str], keytab: Path | None, names: str = NAMES[0]
 ) -> Callable[[bytes], Login] | None:
-    """Return what begins a client's login, by its first token; None where nobody can log in.
+    """Return a function that begins a login from its first token; None if nobody can log in.
 
-    `names`: one of `NAMES`. Raises KeytabError where the file is of no use.
+    `names` is one of `NAMES`. Raises KeytabError.
     """
     if not passwords and keytab is None:
         return None
@@ -141,14 +133,14 @@ def logins(
 
 
 def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
-    """Return what accepts a ticket for any service of a keytab; raises KeytabError."""
+    """Return a factory of contexts that accept tickets for any service in the keytab."""
     try:
         import gssapi
     except ImportError:
         raise KeytabError(
             f"it needs what is not installed: {sys.executable} -m pip install gssapi"
         ) from None
-    # Who replays a ticket cannot seal what comes after it: so none is written down.
+    # No replay cache is needed: a replayed ticket cannot wrap the messages that follow it.
     store = {"keytab": str(keytab), "rcache": "none:"}
     try:
         credentials = gssapi.Credentials(usage="accept", store=store)
@@ -158,5 +150,5 @@ def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
 
 
 def _reason(error: Exception) -> str:
-    """Return the last and most exact of the texts in an error of GSSAPI."""
+    """Return the last and most specific text in a GSSAPI error."""
     return str(error).rpartition("): ")[2]

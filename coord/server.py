@@ -61,7 +61,7 @@ from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chore, Chores
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.faults import FAILED_ANSWER, Complaints, Containment
-from coord.tasks.hand_over import HandOver
+from coord.tasks.lifecycle import before_a_signal, can_begin, hand_over
 from coord.tasks.listeners import Listeners
 from coord.tasks.lost_disks import LostDisks
 from coord.tasks.open_files import OpenFiles
@@ -77,7 +77,6 @@ from coord.tasks.resources import (
 )
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import ListenError, listen
-from coord.tasks.starting import before_a_signal, can_begin
 from coord.tasks.writer import Writer
 from coord.wire.records import Id
 
@@ -121,7 +120,9 @@ class Server:
         self._flusher = Writer(self._poller, "tree flusher")
         self.complain = Complaints(self.warn).say
         self._containment = Containment(self.complain)
-        self._checkpointer = Checkpointer(storage, self._flusher, self.complain)
+        self._checkpointer = Checkpointer(
+            storage, self._flusher, self.complain, lambda: self.replica.disk_reserve
+        )
         self.backups = LiveBackups(self._checkpointer)
         try:
             self.replica = Replica(
@@ -135,7 +136,6 @@ class Server:
         except BaseException:
             self._stop()
             raise
-        self._checkpointer.room = self.replica.disk_reserve
         self.loop = ReplicaLoop(
             self.replica, self._poller, storage.log, self._writers, self._checkpointer
         )
@@ -290,7 +290,7 @@ class Server:
     async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
         """End in order; a leader hands over first, unless a second signal comes."""
         self._reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
-        await HandOver(self.replica, self.loop.hurry, self.tell).run(signals)
+        await hand_over(self.replica, self.loop.hurry, self.tell, signals)
         self.loop.stop()
 
     def _started(self) -> None:

@@ -1,8 +1,8 @@
-"""Texts that people write, as their editors save them: read here, wherever a file is read.
+"""Reads text files as editors save them.
 
-UTF-8 with or without a byte order mark; UTF-16 and UTF-32 with one, as Windows' Notepad and
-PowerShell write them; lines that end as on Unix, on Windows or on old Macs. Any other encoding
-cannot be told from its neighbours, so it is refused, with the line that shows it.
+It accepts UTF-8 with or without a byte order mark, UTF-16 and UTF-32 with one (Notepad,
+PowerShell), and all three kinds of line ends. Other encodings cannot be detected reliably, so they
+are refused with the number of the first bad line.
 """
 
 import codecs
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 else:
     tomllib = LazyModule("tomllib")
 
-_WIDE: Final = {  # the marks of UTF-32 first: one of them begins as that of UTF-16 does
+_WIDE: Final = {  # UTF-32 first: its little-endian mark begins with that of UTF-16
     codecs.BOM_UTF32_LE: "utf-32",
     codecs.BOM_UTF32_BE: "utf-32",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -29,21 +29,20 @@ _LINE_END: Final = re.compile("\r\n?")
 
 
 class UnknownEncoding(ValueError):  # noqa: N818 - says what is wrong
-    """A text is in no encoding that can be told; one sentence with its line, and what to do."""
+    """A text is in no supported encoding."""
 
 
 def read_text(path: Path) -> str:
-    """Return the text of a file, each line with one newline; raises UnknownEncoding, OSError."""
+    """Return the text with Unix line ends; raises UnknownEncoding or OSError."""
     return decoded(path.read_bytes())
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Return what a TOML file holds; raises OSError, and ValueError with the line of the fault."""
     return toml_of(read_text(path))
 
 
 def toml_of(text: str) -> dict[str, Any]:
-    """Return what a text in TOML says; raises ValueError with the line of the fault."""
+    """Parse TOML; raises ValueError with the line of the fault."""
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -55,7 +54,6 @@ def toml_of(text: str) -> dict[str, Any]:
 
 
 def decoded(data: bytes, first_line: int = 1) -> str:
-    """Return what the bytes of a text say, as `read_text` does."""
     encoding = next((name for mark, name in _WIDE.items() if data.startswith(mark)), "utf-8-sig")
     try:
         text = data.decode(encoding)
@@ -72,7 +70,7 @@ def decoded(data: bytes, first_line: int = 1) -> str:
 
 
 def lines_of(stream: BinaryIO) -> Iterator[str]:
-    """Go through the lines of a text, each as soon as it is there; raises UnknownEncoding."""
+    """Yield each line as soon as it arrives; raises UnknownEncoding."""
     number = 1
     while data := stream.readline():
         if number == 1 and data.startswith(tuple(_WIDE)):
@@ -82,7 +80,7 @@ def lines_of(stream: BinaryIO) -> Iterator[str]:
 
 
 def _misleads(char: str) -> bool:
-    """Whether this looks like a blank, a quote or nothing at all, and is none to a program."""
+    """Whether a character is invisible, or only looks like a space or a quote."""
     return char not in " \t" and unicodedata.category(char) in ("Zs", "Cf", "Pi", "Pf")
 
 

@@ -1,7 +1,7 @@
-"""What every Unix has and Windows has not. Only a server uses these, and what asks `IS_HERE`.
+"""What every Unix has and Windows lacks. Code outside the server must check `IS_HERE` first.
 
-A name that only Linux has does not belong here: its user asks `hasattr`. Compiled modules
-name such functions themselves, and tell mypy to ignore that Windows lacks them.
+Linux-only names do not belong here; their users check with `hasattr`. Compiled modules name such
+functions directly, and tell mypy to ignore that Windows lacks them.
 """
 
 # ruff: noqa: F401

@@ -1,11 +1,11 @@
-"""A configuration file of ZooKeeper, read as one of coord's: `coord serve zoo.cfg` just works.
+"""Translates ZooKeeper's configuration file, so that `coord serve zoo.cfg` works.
 
-What has a meaning here is taken, and what has none is named. What would leave open a door that the
-file closes, as a demand for certificates, is refused. Only the admin address can do without: where
-the file wants TLS there, it stays closed.
+Keys without a counterpart are listed in a warning. If ignoring a key would weaken security, as with
+a demand for certificates, the file is refused. The admin address is the exception: if the file
+wants TLS there, that address stays closed.
 
-ZooKeeper's files need not say where the clients of other servers connect. Then nobody is told
-that, as with ZooKeeper, rather than a guess: the members must be the same in every file.
+A zoo.cfg need not give the other servers' client addresses. coord then publishes none, like
+ZooKeeper. It does not guess, because the members must be the same in every file.
 """
 
 import os
@@ -24,11 +24,11 @@ from coord.textfile import read_text
 from coord.wire.connection import COMMANDS
 from coord.wire.frames import FRAME_BYTES_MAX
 
-_IS_ONE: Final = lazy_pattern(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
-_IS_OURS: Final = lazy_pattern(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
+_ZK_KEY: Final = lazy_pattern(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
+_COORD_KEY: Final = lazy_pattern(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
 _PROPERTY: Final = lazy_pattern(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
 _SERVER: Final = lazy_pattern(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
-_CLOSES_A_DOOR: Final = lazy_pattern(
+_SECURITY_KEY: Final = lazy_pattern(
     r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
     r"client\.portUnification|portUnification|the secure port .*",
     re.IGNORECASE,
@@ -38,43 +38,36 @@ _DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
 _DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
 _DIGEST_FLAG: Final = lazy_pattern(rf"""-Dzookeeper\.({_DIGEST_ALG})=\\?["']?([^\s"'\\;]+)""")
 _SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
-"""Beside a zoo.cfg: what Debian's service and zkEnv.sh take the flags of Java from."""
+"""The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
 _OFF: Final = ("", "0", "false", "no")
 ANYWHERE: Final = "[::]"
-"""Where ZooKeeper listens unless told otherwise: at all addresses of its host."""
+"""This and the two ports below are ZooKeeper's defaults."""
 ADMIN_PORT: Final = "8080"
-"""Where ZooKeeper answers operators unless told otherwise."""
 METRICS_PORT: Final = "7000"
-"""Where its provider for Prometheus does."""
 
 
 @frozen
 class ZooCfg:
-    """What such a file says."""
-
     settings: dict[str, Any]
-    """The same in coord's keys, as its TOML file would hold it."""
+    """The settings as coord's TOML file would hold them."""
     unused: list[str]
-    """Keys that mean nothing to coord."""
     faults: list[str]
-    """Why it cannot be used, a sentence for each reason."""
     admin_closed_by: list[str]
-    """Keys because of which the admin address that the file names is not opened."""
+    """The keys that keep the file's admin address closed."""
 
     @classmethod
     def of(cls, text: str, flags: str = "") -> "ZooCfg":
-        """Read a file, and those that it names; raises OSError, ValueError when one is missing.
+        """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
 
-        `flags`: see `java_flags`. As in ZooKeeper, the last one counts, and the file overrides it.
+        `flags` comes from `java_flags`. As in ZooKeeper, the last flag wins, and the file over it.
         """
         flagged = dict(_DIGEST_FLAG.findall(os.path.expandvars(flags)))
-        given = _Given(flagged | dict(_properties(text)))
+        given = _Properties(flagged | dict(_properties(text)))
         if "$" in given.left.get(_DIGEST_ALG, ""):  # a script's own variable
-            given.left[
-                f"{_DIGEST_ALG}={given.take(_DIGEST_ALG)} (write its value into this file)"
-            ] = ""
+            unknown = f"{_DIGEST_ALG}={given.take(_DIGEST_ALG)}"
+            given.left[f"{unknown} (write its value into this file)"] = ""
         if "dynamicConfigFile" in given.left:
             dynamic = read_text(located(given.take("dynamicConfigFile")))
             given.left |= dict(_properties(dynamic))
@@ -83,19 +76,19 @@ class ZooCfg:
         closing = [
             key
             for key, value in given.left.items()
-            if _CLOSES_A_DOOR.fullmatch(key) and value.lower() not in _OFF
+            if _SECURITY_KEY.fullmatch(key) and value.lower() not in _OFF
         ]
         if closing:
             given.faults.append(
-                f"{', '.join(closing)}: coord has settings of its own for TLS and SASL; without"
-                " these the server would let in whom this file keeps out. Write a TOML file, with"
+                f"{', '.join(closing)}: coord has its own settings for TLS and SASL, and without"
+                " them would let in clients that this file keeps out. Write a TOML file, with"
                 " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
                 " require_auth"
             )
         if given.take(_DIGEST_LOGINS, "true").lower() != "true":
             given.faults.append(
-                f"{_DIGEST_LOGINS}: coord always takes logins by digest, and would let in whom this"
-                " file keeps out. Take the digest entries out of your ACLs, then remove this key"
+                f"{_DIGEST_LOGINS}: coord always accepts digest logins, and would let in clients"
+                " that this file keeps out. Remove the digest entries of your ACLs, then this key"
             )
         admin_tls = [key for key in _ADMIN_TLS if given.take(key).lower() not in _OFF]
         admin, metrics = given.http_addresses(wants_tls=bool(admin_tls))
@@ -107,15 +100,12 @@ class ZooCfg:
 
 
 def is_zoo_cfg(text: str) -> bool:
-    """Whether a text is a configuration of ZooKeeper, and not one of coord with a slip."""
-    return bool(_IS_ONE.search(text)) and not _IS_OURS.search(text)
+    """Whether a text is a zoo.cfg, and not a coord file with a typo."""
+    return bool(_ZK_KEY.search(text)) and not _COORD_KEY.search(text)
 
 
 def java_flags(folder: Path) -> str:
-    """Return the text in which a ZooKeeper configured in this folder finds the flags of Java.
-
-    The scripts are searched, not run.
-    """
+    """Return the environment and scripts that hold Java's flags. The scripts are not run."""
     texts = [os.environ.get(name, "") for name in ("SERVER_JVMFLAGS", "JVMFLAGS")]
     for name in _SCRIPTS:
         with suppress(OSError):
@@ -124,8 +114,8 @@ def java_flags(folder: Path) -> str:
     return "\n".join(texts)
 
 
-class _Given:
-    """The properties of a file; what is taken is used."""
+class _Properties:
+    """The properties of a file. `take` removes one, so `left` ends with the unused ones."""
 
     def __init__(self, properties: dict[str, str]) -> None:
         self.left = properties
@@ -154,26 +144,29 @@ class _Given:
             "connects_per_s": self._connects_per_s(),
             "local_sessions": self._local_sessions(),
             "four_letter_words": self._words(),
-            "audit": self.take("audit.enable").lower() == "true",
-            "ttl": self.take("extendedTypesEnabled").lower() == "true",
+            "audit": self._is_true("audit.enable"),
+            "ttl": self._is_true("extendedTypesEnabled"),
             "super_digest": self.take("DigestAuthenticationProvider.superDigest"),
             "digest_algorithm": self.take(_DIGEST_ALG),
-            # No key of ZooKeeper's: the way back in after a forgotten password.
+            # Not a ZooKeeper key: it restores access after a forgotten password.
             "super_users": self.take("super_users").split(),
         }
         replicas = [self._replica(number, text) for number, text in members["server"].items()]
-        # Alone, it listens to no other replica: this address is only a name.
+        # A single replica listens for no peers, so this address is only a name.
         found["replicas"] = replicas or [{"id": own, "peer": "localhost:2888", "client": None}]
         voters = [each["id"] for each in replicas if each["role"] == "voter"]
         found["quorums"] = _quorums(members["group"], members["weight"], voters)
-        self._places(found, members["server"].get(own, ""))
+        self._set_listening(found, members["server"].get(own, ""))
         if self.left.get("enforceQuota", "").lower() == "true":
-            self.take("enforceQuota")  # as always here
+            self.take("enforceQuota")  # coord always enforces quotas
         return found
+
+    def _is_true(self, key: str) -> bool:
+        return self.take(key).lower() == "true"
 
     def _number(self, key: str, default: str = "0") -> int:
         text = self.take(key, default)
-        if text == "-1":  # as if the key were not there
+        if text == "-1":  # ZooKeeper's value for "not set"
             text = default
         try:
             return int(text, 16 if text.startswith("0x") else 10)  # as Java reads it
@@ -182,16 +175,13 @@ class _Given:
             return 0
 
     def _words(self) -> list[str]:
-        """Return those that are allowed: all without the key.
-
-        One always is, as in ZooKeeper, for `zkServer.sh status` asks it.
-        """
+        """Return the allowed words. As in ZooKeeper, `srvr` is always one, for `zkServer.sh`."""
         named = {word.strip() for word in self.left.pop("4lw.commands.whitelist", "*").split(",")}
         named.add("srvr")
         return [word for word in ("*", *_WORDS) if word in named]
 
     def _request_bytes_max(self) -> int:
-        """Return what is allowed, as far as it can be: a file with more, or less, is no fault."""
+        """Clamp jute.maxbuffer to the range that coord supports."""
         named = self._number("jute.maxbuffer", str(FRAME_BYTES_MAX))
         return min(max(named, FRAME_BYTES_MAX), REQUEST_BYTES_MAX)
 
@@ -202,13 +192,12 @@ class _Given:
         return max(1, 1000 * count // max(1, each_ms))
 
     def _local_sessions(self) -> str:
-        is_on, is_upgrading = (
-            self.take(f"localSessions{what}Enabled").lower() == "true" for what in ("", "Upgrading")
-        )
+        is_on = self._is_true("localSessionsEnabled")
+        is_upgrading = self._is_true("localSessionsUpgradingEnabled")
         return ("upgrade" if is_upgrading else "keep") if is_on else "off"
 
     def _numbered(self, kind: str) -> dict[int, str]:
-        """Return the values of server.1 and so on; those of the other kinds are numbers."""
+        """Return the values of `kind.1`, `kind.2`, …; groups and weights must be numbers."""
         found = {}
         for key in [key for key in self.left if re.fullmatch(rf"{kind}\.\d+", key)]:
             value = self.take(key)
@@ -219,7 +208,7 @@ class _Given:
         return found
 
     def _refuse_numbers(self, servers: dict[int, str]) -> None:
-        """Refuse those that ZooKeeper alone knows: by another one nobody would find the server."""
+        """Refuse ids outside coord's range. The others would not find a renumbered server."""
         for number in servers:
             if not 1 <= number <= REPLICA_MAX:
                 self.faults.append(
@@ -228,7 +217,7 @@ class _Given:
                 )
 
     def _own_id(self, data_dir: str, servers: dict[int, str]) -> int:
-        """Return the number in the file myid; one that is alone needs none."""
+        """Return the id in the file myid. A single server needs no such file."""
         file = located(data_dir or ".") / "myid"
         if file.is_file():
             written = read_text(file).strip()
@@ -263,36 +252,34 @@ class _Given:
             "role": role,
         }
 
-    def _places(self, found: dict[str, Any], own: str) -> None:
-        """Find out where to listen: at all addresses, unless one is named."""
+    def _set_listening(self, found: dict[str, Any], own: str) -> None:
+        """Set the listening addresses: all of the host's, unless the file names one."""
         host, _, port = own.partition(";")[2].strip().rpartition(":")
         elsewhere = (self.take("clientPortAddress", ANYWHERE), self.take("clientPort"))
         host, port = host or elsewhere[0], port or elsewhere[1]
         if not port:
             self.faults.append("clientPort: is missing")
         found["client_address"] = f"{_bracketed(host)}:{port}"
-        if self.take("quorumListenOnAllIPs").lower() == "true" and own:
+        if self._is_true("quorumListenOnAllIPs") and own:
             peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])
             found["peer_address"] = f"{ANYWHERE}:{peer.rpartition(':')[2]}"
 
     def http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
-        """Return the admin address that the file names, and one for metrics alone; "": none."""
+        """Return the admin address and the metrics address; "" for none."""
         host, port = self._metrics_place()
         metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
         is_on = self.take("admin.enableServer").lower()
         admin_host, admin_port = self.take("admin.serverAddress"), self.take("admin.serverPort")
         if not (is_on or admin_host or admin_port or wants_tls):
-            return metrics, ""  # Prometheus finds them where they were
+            return metrics, ""  # Prometheus keeps its target
         if is_on == "false" or not (is_on or admin_host or admin_port):
             return "", metrics
         admin_port = admin_port or ADMIN_PORT
-        return (
-            f"{_bracketed(admin_host or ANYWHERE)}:{admin_port}",
-            "" if port == admin_port else metrics,
-        )
+        admin = f"{_bracketed(admin_host or ANYWHERE)}:{admin_port}"
+        return admin, "" if port == admin_port else metrics
 
     def _metrics_place(self) -> tuple[str, str]:
-        """Return the host and the port of metrics in clear; without a port there are none."""
+        """Return the host and port for metrics without TLS; the port is "" if there are none."""
         is_prometheus = "Prometheus" in self.left.get("metricsProvider.className", "")
         if is_prometheus:
             self.take("metricsProvider.className")
@@ -302,7 +289,6 @@ class _Given:
 
 
 def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int]) -> str:
-    """Return the text form of the quorum system."""
     if groups:
         named = [re.split(r"\s*:\s*", groups[number].strip()) for number in sorted(groups)]
         texts = [[f"{each}={weights.get(int(each), 1)}" for each in group] for group in named]
@@ -316,7 +302,7 @@ def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int])
 
 
 def _properties(text: str) -> Iterator[tuple[str, str]]:
-    """Read Java's properties: continued lines, and colons behind backslashes, included."""
+    """Parse Java properties, with continued lines and backslash escapes."""
     for line in _whole_lines(text):
         found = _PROPERTY.fullmatch(line.strip())
         if found is not None:
@@ -325,7 +311,7 @@ def _properties(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _whole_lines(text: str) -> Iterator[str]:
-    """Yield the lines, without comments; a backslash at its end continues any line but those."""
+    """Yield logical lines. A final backslash continues a line, unless it is a comment."""
     begun = ""
     for line in f"{text}\n".split("\n"):
         if begun or not line.lstrip().startswith(("#", "!")):

@@ -41,7 +41,7 @@ def files(folder, names, client_auth="need"):
         ("expired expired", "tls_certificate = expired.pem: certificate has expired"),
         (
             "foreign foreign authority",
-            "tls_certificate = foreign.pem: unable to get local issuer certificate: who signed it"
+            "tls_certificate = foreign.pem: unable to get local issuer certificate: its issuer is"
             " is neither behind it in this file, nor in tls_authority",
         ),
         (
@@ -86,16 +86,16 @@ def test_clients_show_certificates_as_told_replicas_always(folder, names, client
 def test_files_that_change_are_read_again_and_bad_ones_change_nothing(tmp_path):
     seconds = iter((0, 0, 0.5, 1, 1.5, 2))
     authority = Authority(tmp_path)
-    kept = credentials.Credentials(authority.files("replica"), lambda: next(seconds))
-    before = kept.contexts
+    kept = credentials.renewed(authority.files("replica"), lambda: next(seconds))
+    before = kept.newest
     authority.sign("replica", not_after=LONG_AGO)
-    assert all(kept.contexts is before for _ in range(3))
+    assert all(kept.newest is before for _ in range(3))
     written = [(path, path.stat().st_mtime_ns) for path in tmp_path.iterdir()]
     authority.sign("replica")
     for path, at_ns in written:  # as if the old ones were of use now, by a clock that was slow
         os.utime(path, ns=(at_ns, at_ns))
-    assert kept.contexts is before
-    assert kept.contexts is not before
+    assert kept.newest is before
+    assert kept.newest is not before
 
 
 @pytest.mark.parametrize(("days", "said"), [(29, "tls_certificate = "), (31, "")])

@@ -19,12 +19,12 @@ def test_each_difference_names_the_key_and_both_values():
     added = {"id": 4, "peer": "h4:2888", "client": "h4:2181"}
     raw = {"id": 1, "data_dir": "/d", "replicas": [*moved, added], "ttl": True}
     assert drift(structure({**raw, "quorums": "simple L=2 R=1"}), RULING) == (
-        'quorums = "simple L=2 R=1" here, "majority" rules',
-        'replica 1: role = "observer" here, "voter" rules',
-        'replica 2: peer = "new:2888" here, "h2:2888" rules',
-        "replica 3 is a member, and is not listed here",
-        "replica 4 is listed here, and is no member",
-        "ttl = true here, false rules",
+        'quorums = "simple L=2 R=1" here, "majority" in the ensemble',
+        'replica 1: role = "observer" here, "voter" in the ensemble',
+        'replica 2: peer = "new:2888" here, "h2:2888" in the ensemble',
+        "replica 3 is a member, but is not listed here",
+        "replica 4 is listed here, but is not a member",
+        "ttl = true here, false in the ensemble",
     )
 
 
@@ -32,7 +32,7 @@ def test_hashes_of_passwords_are_not_told_and_what_another_replica_has_said_is_q
     config = attrs.evolve(FILE, super_digest="super:c2VjcmV0")
     assert drift(config, RULING) == ("super_digest: the ensemble has none",)
     (line,) = drift(FILE, attrs.evolve(RULING, quorums='majority"\n2026 INFO forged'))
-    assert line == 'quorums = "majority" here, "majority\\"\\n2026 INFO forged" rules'
+    assert line == 'quorums = "majority" here, "majority\\"\\n2026 INFO forged" in the ensemble'
 
 
 def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
@@ -47,5 +47,5 @@ def test_a_file_with_another_algorithm_or_super_password_is_told_what_rules():
     settings = Settings(8, b"", b"", super_digest="super:b2xk", ttl_nodes=FILE.ttl)
     config = attrs.evolve(FILE, super_digest="super:bmV3", digest_algorithm="sha3-256")
     algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))
-    assert algorithm == 'digest_algorithm = "SHA3-256" here, "SHA-1" rules'
+    assert algorithm == 'digest_algorithm = "SHA3-256" here, "SHA-1" in the ensemble'
     assert "A forgotten super password" in password

@@ -75,14 +75,14 @@ def test_the_file_of_an_ensemble_in_containers_is_taken(read, tmp_path, caplog):
     (record,) = caplog.records
     assert record.levelno == logging.WARNING
     unused = "autopurge.purgeInterval, dataLogDir, initLimit, syncLimit"
-    assert record.getMessage().endswith(f"without a meaning here: {unused}")
+    assert record.getMessage().endswith(f"ignored keys: {unused}")
 
 
 def test_hard_quotas_are_always_enforced(read, caplog):
     read(f"{CLASSIC}enforceQuota=true")
     assert "enforceQuota" not in caplog.text
     read(f"{CLASSIC}enforceQuota=false")
-    assert "without a meaning here: enforceQuota" in caplog.text
+    assert "ignored keys: enforceQuota" in caplog.text
 
 
 def test_where_others_take_clients_is_unknown_where_the_file_does_not_say_it(read):
@@ -185,7 +185,7 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
     ("text", "reason"),
     [
         (f"{CLASSIC}secureClientPort=2281", "secureClientPort: coord has settings of its own"),
-        (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in whom this"),
+        (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in clients this"),
         (f"{CLASSIC}quorum.auth.enableSasl=true", r"quorum\.auth\.enableSasl: coord has"),
         (f"{CLASSIC}sessionRequireClientSASLAuth=true", "sessionRequireClientSASLAuth: coord has"),
         (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),

@@ -1,17 +1,16 @@
-"""What an operator reads of a replica's ensemble in its log: one line for each change.
+"""Turns changes in a replica's ensemble into log lines for its operator.
 
-The driver shows it the replica again and again; it compares what it sees with what it told last.
+The server calls `EventLog.look` periodically. It compares the replica with what it logged last.
 
 Rules:
-
-1. It tells what has changed, as this replica sees it: who leads, and why an election began; which
-   replicas came and went; that writes stop, and whom to start. Nothing for a request, a client or
-   an attempt.
-2. What may be over in a moment is told when it has lasted: that a quorum is missing, or a replica
-   since the start. So it is no news that three replicas do not start in the same second.
-3. No topic has more than a few lines, however often it changes: see `Topic`.
+1. It logs changes as this replica sees them: who leads, why an election began, which replicas came
+   and went, that writes stop, and whom to start. It logs no request, client or retry.
+2. A missing quorum, or a replica not seen since the start, is logged only once it has lasted. So
+   replicas that start a few seconds apart cause no warning.
+3. The lines about each topic are rate-limited: see `Topic`.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
@@ -26,53 +25,45 @@ from coord.state.genesis import Settings
 from coord.status.quorums import is_outside, missing, needed, votes
 
 LINES_AT_ONCE: Final = 10
-"""Of one topic; a replica that comes and goes takes two."""
 LINE_AGAIN_MS: Final = 60_000
-"""After this time there may be one more."""
 
 
 class Level(IntEnum):
-    """How grave a line is; the numbers are those of the standard library."""
+    """The severity of a line, in the numbers of `logging`."""
 
     INFO = 20
-    """What an operator wants to find afterwards."""
     WARNING = 30
-    """Something is less safe than it was, or was interrupted: to be looked at in the morning."""
+    """Safety is reduced, or service was interrupted. It can wait until the morning."""
     ERROR = 40
-    """Clients are not served as they should be: to be looked at now."""
+    """Clients are not served properly. It needs attention now."""
 
 
 @frozen
 class Line:
-    """One line of the log."""
-
     level: Level
-    """How grave it is."""
     text: str
-    """A sentence without a full stop; "": there is nothing to tell."""
+    """A sentence without a full stop; "" if there is nothing to log."""
 
 
 NOTHING: Final = Line(Level.INFO, "")
 
 
 class Topic:
-    """One thing that changes, and what was told of it.
+    """The state of one subject, such as a link, and the last line that was logged about it.
 
-    What goes to and fro is told LINES_AT_ONCE times, and then once in LINE_AGAIN_MS with the number
-    of changes that were left out: a link that flaps all night fills no disk. When it has come to
-    rest, what was told last is what holds.
+    A flapping topic gets LINES_AT_ONCE lines, then one per LINE_AGAIN_MS with the number of omitted
+    changes. So a bad link fills no disk. Once the topic is stable, its last line is true.
     """
 
     def __init__(self) -> None:
         self.told = NOTHING
-        """The last line."""
         self._seen = NOTHING
         self._left_out = 0
         self._lines = LINES_AT_ONCE
         self._counted_ms = 0
 
     def see(self, line: Line, now_ms: int) -> Iterator[Line]:
-        """Take what is to be said of it at present; give that line if it is news, and is due."""
+        """Take the topic's present state. Yield the line if it is new and the rate allows it."""
         if not line.text or (line is self.told and line is self._seen):
             return
         is_changed, self._seen = line != self._seen, line
@@ -82,7 +73,11 @@ class Topic:
         self._lines -= 1
         self.told = line
         rest, self._left_out = self._left_out, 0
-        yield Line(line.level, f"{line.text} ({rest} changes before it left out)") if rest else line
+        yield Line(line.level, f"{line.text} ({rest} earlier changes omitted)") if rest else line
+
+    def end_episode(self) -> None:
+        """Let the same line be logged again. The rate limit still applies."""
+        self.told = self._seen = NOTHING
 
     def _may_tell(self, now_ms: int) -> bool:
         if self._lines == LINES_AT_ONCE:
@@ -94,67 +89,63 @@ class Topic:
 
 
 STARTING: Final = 5
-"""Times the silence that begins an election: so long nobody is missed at the start."""
+"""This and the next two count election timeouts. For this long after a start, nobody is missed."""
 LASTING: Final = 1.5
-"""The same for a quorum: a leader without one has given up by then, which is told before."""
+"""A lost quorum is logged after this long. By then the leader has stepped down, and logged that."""
 LEADERLESS: Final = 10
-"""The same until it is told that there is no leader though there could be one."""
+"""A quorum that elects nobody is logged after this long."""
 HOPELESS_MS: Final = 60_000
-"""So long without a quorum, and it may never come back."""
 HOPELESS: Final = Line(
     Level.WARNING,
     "no quorum for a minute: if the others' data are lost for good, and only then, found a new"
     " ensemble with `coord rescue`",
 )
 TREE_BYTES_TOLD: Final = 64 << 20
-"""A smaller tree is there within seconds."""
+"""A smaller tree arrives within seconds."""
 VOTELESS: Final = "its data folder is not the one with which it was admitted"
 
 
 class EventLog:
-    """What is told of one replica's ensemble."""
-
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._now_ms = self._started_ms = self._well_ms = -1
-        """The last look, the first one, and the last one at which writes went on."""
+        """The times of the last look, the first look, and the last look at which writes went on."""
         self._was_well = False
         self._paused_ms = replica.paused_ms
         self._met: set[int] = set()
-        """Replicas that have been connected since the start."""
+        """The replicas that have been connected since the start."""
         self._unheard: dict[int, int] = {}
-        """Those that are connected and say nothing: when they were heard last."""
+        """When each connected but silent replica was last heard."""
         self._led_by = (0, 0)
-        """Leader and epoch at the last look; zeros: there was none."""
+        """The leader and epoch at the last look; zeros if there was none."""
         self._level = _level_in_log(replica)
-        """The newest rules that were in force, which a start comes to again; 0: none are known."""
+        """The highest format level seen, including the one in the log at the start; 0: none."""
         self._leader = self._rules = self._members = NOTHING
         self._configuration = replica.node.configuration
         self._disks: dict[str, Line] = {}
-        """What changed last at each."""
-        self._topics: dict[object, Topic] = {}
+        """The latest change of each disk."""
+        self._topics: defaultdict[object, Topic] = defaultdict(Topic)
 
     def look(self) -> list[Line]:
-        """Return the lines that are due."""
         now_ms = self._replica.now_ms
         if self._started_ms < 0:
             self._now_ms = self._started_ms = self._well_ms = now_ms
         before_ms, self._now_ms = self._now_ms, now_ms
-        if self._well_ms == before_ms:  # an idle replica looks seldom, and at once when that ends
-            self._well_ms = max(before_ms, now_ms - self._patience_ms // 4)
+        if self._well_ms == before_ms:  # an idle replica looks rarely, and at once when it wakes
+            self._well_ms = max(before_ms, now_ms - self._election_ms // 4)
         if paused_ms := self._replica.paused_ms - self._paused_ms:
-            # What came meanwhile may not have been read yet: no conclusions before the next look.
+            # Messages from the pause may still be unread, so judge nothing before the next look.
             self._paused_ms += paused_ms
             self._well_ms = min(now_ms, self._well_ms + paused_ms)
+            self._topics["pause"].end_episode()
             return [*self._tell("pause", _pause(paused_ms))]
         up, voteless = votes(self._replica)
         lines: list[Line] = []
         for peer in self._replica.node.membership.others:
             lines += self._tell(peer, self._presence(peer, up, voteless))
         if self._replica.id in voteless:
-            lines += self._tell(
-                "vote", Line(Level.WARNING, f"this replica has no vote: {VOTELESS}")
-            )
+            text = f"this replica has no vote: {VOTELESS}"
+            lines += self._tell("vote", Line(Level.WARNING, text))
         for line in self._leaders():
             lines += self._tell("leader", line)
         lines += self._tell("writes", self._writes(up))
@@ -170,31 +161,25 @@ class EventLog:
 
     @property
     def summary(self) -> str:
-        """How things are now, in one sentence."""
-        trouble = self._told("writes")
+        trouble = self._topics["writes"].told
         if trouble.level > Level.INFO:
             return trouble.text
         return self._leader.text or "no leader is known yet"
 
     def _tell(self, subject: object, line: Line) -> Iterator[Line]:
-        return self._topics.setdefault(subject, Topic()).see(line, self._now_ms)
-
-    def _told(self, subject: object) -> Line:
-        return self._topics[subject].told if subject in self._topics else NOTHING
+        return self._topics[subject].see(line, self._now_ms)
 
     @property
-    def _patience_ms(self) -> int:
-        """The silence that begins an election."""
+    def _election_ms(self) -> int:
         return self._replica.settings.node.election_ms
 
     def _presence(self, peer: int, up: frozenset[int], voteless: frozenset[int]) -> Line:
-        """What is to be said of another replica."""
         link = self._replica.links.ready.get(peer)
         if link is None:
             self._unheard.pop(peer, None)
             if peer in self._met:
                 return Line(Level.WARNING, f"the connection to replica {peer} is lost")
-            is_early = self._now_ms - self._started_ms < STARTING * self._patience_ms
+            is_early = self._now_ms - self._started_ms < STARTING * self._election_ms
             is_explained = peer in self._replica.links.refusals or is_outside(self._replica)
             if is_early or is_explained:
                 return NOTHING
@@ -204,23 +189,23 @@ class EventLog:
             return Line(Level.WARNING, f"replica {peer} has no vote: {VOTELESS}")
         if peer in self._replica.node.membership.voters and peer not in up:
             self._unheard[peer] = link.heard_ms
-        if self._unheard.get(peer) == link.heard_ms:  # also when nobody asks it any more
-            return Line(Level.WARNING, f"replica {peer} is connected, but says nothing")
+        # still silent, even if nobody asks it any more
+        if self._unheard.get(peer) == link.heard_ms:
+            return Line(Level.WARNING, f"replica {peer} is connected, but does not answer")
         return Line(Level.INFO, f"replica {peer} is connected")
 
     def _incoming(self) -> Line:
-        """How much of a large tree has come: a line each time that it is twice as much."""
+        """Describe an incoming snapshot each time that its size doubles."""
         sender, size = self._replica.transfers.incoming
         if size < TREE_BYTES_TOLD:
+            self._topics["tree"].end_episode()
             return NOTHING
         mebibytes = 1 << (size.bit_length() - 21)
         text = f"replica {sender} sends this one the whole tree: {mebibytes} MiB so far"
         return Line(Level.INFO, text)
 
-    # --------------------------------------------------------------------------- who leads
-
     def _leaders(self) -> Iterator[Line]:
-        """What is to be said of the leaders since the last look, in order."""
+        """Yield the end of the old leader and the start of the new one, in order."""
         node, before = self._replica.node, self._led_by
         leader = (node.leader or 0) if node.established else 0
         self._led_by = leader, node.epoch if leader else 0
@@ -237,7 +222,7 @@ class EventLog:
         yield self._leader
 
     def _end_of(self, leader: int, epoch: int) -> Line:
-        """Why a leader leads no more, as far as this replica can know."""
+        """Explain why a leader has stopped leading, as far as this replica knows."""
         node, name = self._replica.node, self._name(leader)
         if node.handed_over == epoch:
             return Line(Level.INFO, f"an election begins: {name} hands the lead over")
@@ -248,50 +233,50 @@ class EventLog:
             why = f"the connection to {name}, which led, is lost"
         elif node.leader == leader:
             why = f"too few replicas answer {name}, which led"
-        elif link is not None and self._now_ms - link.heard_ms >= self._patience_ms:
-            why = f"{name}, which led, says nothing"  # and its successor is elected already
+        elif link is not None and self._now_ms - link.heard_ms >= self._election_ms:
+            why = f"{name}, which led, does not answer"  # its successor is elected already
         elif node.established or leader == self._replica.id:
             why = f"others did not hear {name}, which led"
         else:
-            why = f"{name}, which led, says nothing"
+            why = f"{name}, which led, does not answer"
         return Line(Level.WARNING, f"an election begins: {why}")
 
     def _name(self, replica: int) -> str:
         return "this replica" if replica == self._replica.id else f"replica {replica}"
 
-    # ------------------------------------------------------------------- whether writes go on
-
     def _writes(self, up: frozenset[int]) -> Line:
-        """What is to be said of the quorums, once it has lasted (rule 2)."""
-        node, told, lack = self._replica.node, self._told("writes"), missing(self._replica)
+        """Describe a missing quorum once that has lasted (rule 2), and its return."""
+        node, told, lack = self._replica.node, self._topics["writes"].told, missing(self._replica)
         if node.established and not lack:
             self._well_ms, self._was_well = self._now_ms, True
+            self._topics["hope"].end_episode()
             is_news = told != NOTHING
-            return Line(Level.INFO, "a quorum is there: writes go on") if is_news else NOTHING
-        if self._replica.transfers.is_receiving:  # from whoever leads: it follows when it has all
+            return Line(Level.INFO, "a quorum is available: writes go on") if is_news else NOTHING
+        # the sender leads, and this replica follows it afterwards
+        if self._replica.transfers.is_receiving:
             self._well_ms = self._now_ms
             return told
         lasted_ms = self._now_ms - self._well_ms
-        if lasted_ms < self._patience_ms * (LASTING if self._was_well else STARTING):
+        if lasted_ms < self._election_ms * (LASTING if self._was_well else STARTING):
             return told
         if lack:
             commits = node.established and needed(node.membership).is_replication_quorum(up)
             is_calm = commits or node.membership.is_founding
             return Line(Level.WARNING if is_calm else Level.ERROR, lack)
-        if lasted_ms < LEADERLESS * self._patience_ms or is_outside(self._replica):
+        if lasted_ms < LEADERLESS * self._election_ms or is_outside(self._replica):
             return told
         return Line(Level.ERROR, "writes stop: enough replicas are connected, but none is elected")
 
     def _hope(self) -> Line:
-        """What is left when no quorum comes back; told once."""
-        told, writes = self._told("hope"), self._told("writes")
+        """Suggest `coord rescue` once in a long outage."""
+        told, writes = self._topics["hope"].told, self._topics["writes"].told
         is_without = writes.level == Level.ERROR and self._now_ms - self._well_ms > HOPELESS_MS
         links = self._replica.links
-        are_there = bool(links.refusals or links.mute)  # the others, and so are their data
+        are_there = bool(links.refusals or links.mute)  # then the others still have their data
         return HOPELESS if is_without and not are_there and RESCUE not in writes.text else told
 
     def _newer_rules(self) -> Line:
-        """What an upgrade ends with: see `Changes.raise_level` in `coord.replica.changes`."""
+        """Announce the end of an upgrade: see `Changes.raise_level` in `coord.replica.changes`."""
         before, self._level = self._level, max(self._level, self._replica.links.level)
         if 0 < before < self._level:
             self._rules = Line(
@@ -302,7 +287,7 @@ class EventLog:
         return self._rules
 
     def _changed_members(self) -> Line:
-        """Name the members once a committed configuration has changed them or their quorums."""
+        """List the members after a committed change of them or of their quorums."""
         node, before = self._replica.node, self._configuration
         now = node.configuration
         if now is not None and now is not before and now.index <= node.commit_index:
@@ -312,7 +297,7 @@ class EventLog:
         return self._members
 
     def _room(self) -> Iterator[Line]:
-        """What is to be said of the disks; their figures are those of the moment of the change."""
+        """Describe the disks, with the figures from the moment of each change."""
         for change in self._replica.disk_reserve.take_changes():
             trouble = Level.ERROR if change.disk == ENSEMBLE else Level.WARNING
             line = Line(trouble if change.is_short else Level.INFO, change.sentence)
@@ -338,7 +323,5 @@ def _roster(configuration: Configuration) -> str:
 
 
 def _pause(gap_ms: int) -> Line:
-    seconds = f"{gap_ms / 1000:.1f} s"
-    return Line(
-        Level.WARNING, f"this replica stood still for {seconds}: its process, machine or disk did"
-    )
+    text = f"this replica stood still for {gap_ms / 1000:.1f} s"
+    return Line(Level.WARNING, f"{text}: its process, machine or disk was paused")

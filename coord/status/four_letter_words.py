@@ -1,11 +1,10 @@
-"""The four-letter words: how monitoring has always asked a ZooKeeper server.
+"""Answers ZooKeeper's four-letter words.
 
-Formats as in ZooKeeper's server/command/*.java, so that parsers of them go on working; what only
-coord has stands in `mntr` under `zk_coord_…`.
+The formats are those of ZooKeeper's server/command/*.java, so existing parsers work. coord's own
+figures appear in `mntr` as `zk_coord_…`.
 
-Monitoring takes a line of `mntr` for a name and a number, and some of it drops the whole answer for
-one that is neither. So the texts that only coord has are told by a word of their own, `tell`: the
-same lines as `mntr`, with every text in full.
+Some monitoring tools drop the whole answer to `mntr` if one value is not a number. So coord's own
+texts are in an extra word, `tell`, which has the lines of `mntr` with every text in full.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -19,36 +18,31 @@ from coord.replica.measurements import Durations
 from coord.status.status import ConnectionStatus, Listing, Status
 
 VERSION: Final = f"3.9.3-coord-{__version__}"
-"""The protocol level in front: kazoo and others read major.minor.patch from it."""
+"""kazoo and others read the protocol's major.minor.patch from its start."""
 BUILT_ON: Final = "2026-11-21 00:00 UTC"
+FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests\n"
 LISTED_BYTES_MAX: Final = 256 << 20
-"""A list waits in memory until it is taken: seven million paths of usual length."""
+"""A list stays in memory until it is read. This is seven million paths of usual length."""
 CUT_OFF: Final = b"the list is cut off here, after %d MiB\n" % (LISTED_BYTES_MAX >> 20)
 PORTION_BYTES: Final = 64 << 10
-"""So much of a list is made in one slice, and each line counts for LINE_BYTES more."""
+"""The part of a list that one slice builds. Each line counts LINE_BYTES extra."""
 LINE_BYTES: Final = 32
 
 
 def answer(word: str, status: Status) -> bytes | Slices:
-    """The text to send for a word, or what builds it; the connection is closed after it."""
-    if word in OF_WHO_SERVES and status.mode == "looking":
+    """Return the answer to a word, or a generator that builds it in slices."""
+    if word in NEED_LEADER and status.mode == "looking":
         return NOT_SERVING.encode()
     if word in SLICED:
         return SLICED[word](status)
-    writer = WORDS.get(word)
-    if writer is None:
+    if word not in WORDS:
         return refusal(word)
-    return writer(status).encode(errors="replace")  # paths need not be UTF-8
+    return WORDS[word](status).encode(errors="replace")  # paths need not be UTF-8
 
 
 def refusal(word: str) -> bytes:
-    """The text for a word that is not answered."""
     return f"{word} is not executed because it is not in the whitelist.\n".encode()
-
-
-def _ruok(_status: Status) -> str:
-    return "imok"
 
 
 def _isro(status: Status) -> str:
@@ -57,17 +51,13 @@ def _isro(status: Status) -> str:
     return "ro" if status.mode == "read-only" else "rw"
 
 
-def _srvr(status: Status) -> str:
-    return _head(status) + _body(status)
-
-
 def _stat(status: Status) -> str:
     clients = "".join(f" {_brief(connection)}\n" for connection in status.connections)
     return f"{_head(status)}Clients:\n{clients}\n{_body(status)}"
 
 
 def _head(status: Status) -> str:
-    version = f"Zookeeper version: {VERSION}, built on {BUILT_ON}\n"
+    version = f"Zookeeper version: {FULL_VERSION}\n"
     if status.mode == "read-only":
         return f"{version}READ-ONLY mode; serving only read-only clients\n"
     return version
@@ -88,7 +78,7 @@ def _body(status: Status) -> str:
 
 
 def _decimal(value: float) -> str:
-    """A number with a point, and without an exponent: the same type whatever its value."""
+    """Format with a point and without an exponent, so that parsers always see a float."""
     whole, _, fraction = f"{value:.4f}".partition(".")
     return f"{whole}.{fraction.rstrip('0') or '0'}"
 
@@ -118,7 +108,7 @@ def _conf(status: Status) -> str:
 
 
 def _envi(status: Status) -> str:
-    lines = [("zookeeper.version", f"{VERSION}, built on {BUILT_ON}"), *status.environment]
+    lines = [("zookeeper.version", FULL_VERSION), *status.environment]
     return "Environment:\n" + "".join(f"{key}={value}\n" for key, value in lines)
 
 
@@ -140,12 +130,10 @@ def _hash(status: Status) -> str:
 
 
 def _wchc(status: Status) -> Slices:
-    """Who watches what, by session."""
     return [*(yield from _joined(_by_session(status.watched(), b"0x%x\n", set()))), b"\n"]
 
 
 def _wchp(status: Status) -> Slices:
-    """The same by path."""
     lines = (
         b"%b\n%b" % (path, b"".join([b"\t0x%x\n" % session for session in sessions]))
         for path, sessions in status.watching()
@@ -154,7 +142,6 @@ def _wchp(status: Status) -> Slices:
 
 
 def _dump(status: Status) -> Slices:
-    """All sessions and ephemeral nodes."""
     known = yield from _joined(b"\t0x%x\t%dms\n" % each for each in status.sessions())
     known_count = sum(part.count(b"\t0x") for part in known)
     owning: set[int] = set()
@@ -173,7 +160,7 @@ def _dump(status: Status) -> Slices:
 
 
 def _by_session(listing: Listing, heading: bytes, named: set[int]) -> Iterator[bytes]:
-    """Go through the lines of sessions with paths; `named` gathers those sessions."""
+    """Yield each session's heading and paths. Adds the sessions to `named`."""
     with closing(listing):
         for session, paths in listing:
             if paths and session not in named:
@@ -183,7 +170,7 @@ def _by_session(listing: Listing, heading: bytes, named: set[int]) -> Iterator[b
 
 
 def _joined(lines: Iterable[bytes]) -> Slices:
-    """Gather a list of any length, slice by slice, up to LISTED_BYTES_MAX."""
+    """Join the lines into portions, one per slice, up to LISTED_BYTES_MAX."""
     parts: list[bytes] = []
     portion: list[bytes] = []
     size = end = 0
@@ -203,11 +190,11 @@ Value = str | int | float
 
 
 def figures(status: Status) -> list[tuple[str, Value]]:
-    """What monitoring asks for, under ZooKeeper's names; what only coord has is `coord_…`."""
+    """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
     least, mean, greatest = status.latency_ms
     process = status.measurements.process()
     rows: list[tuple[str, Value]] = [
-        ("version", f"{VERSION}, built on {BUILT_ON}"),
+        ("version", FULL_VERSION),
         ("server_state", status.mode),
         ("peer_state", status.mode),
         ("avg_latency", float(mean)),
@@ -219,7 +206,7 @@ def figures(status: Status) -> list[tuple[str, Value]]:
         ("connection_request_count", status.throttle.admitted),
         ("connection_rejected", status.throttle.refused),
         ("outstanding_requests", status.outstanding),
-        ("pending_syncs", status.pending_syncs),
+        ("pending_syncs", status.connections.syncing_count),
         ("uptime", status.uptime_ms),
         ("znode_count", status.node_count),
         ("watch_count", status.watches),
@@ -236,14 +223,14 @@ def figures(status: Status) -> list[tuple[str, Value]]:
     ]
     if status.mode in ("leader", "standalone"):
         in_step = [peer for peer in status.peers if peer.is_in_step]
-        learning = _learners(status)
+        learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
         heard = sum(peer.is_heard for peer in status.peers)
         rows += [
             ("synced_followers", sum(peer.is_voter for peer in in_step)),
             ("synced_observers", sum(not peer.is_voter for peer in in_step)),
             ("synced_non_voting_followers", sum(peer.replica in learning for peer in in_step)),
             ("learners", heard),
-            ("followers", heard),  # its name in ZooKeeper 3.4, for which Solr looks
+            ("followers", heard),  # its name in ZooKeeper 3.4, which Solr reads
             ("quorum_size", len(status.votes.configured)),
             ("coord_majority_lag", status.majority_lag),
         ]
@@ -252,14 +239,7 @@ def figures(status: Status) -> list[tuple[str, Value]]:
     return rows
 
 
-def _learners(status: Status) -> frozenset[int]:
-    """Who is to vote once it has caught up."""
-    members = () if status.configuration is None else status.configuration.members
-    return frozenset(member.id for member in members if member.role == MemberRole.LEARNER)
-
-
 def _durations(name: str, durations: Durations) -> list[tuple[str, Value]]:
-    """What ZooKeeper tells of one, in ms."""
     return [
         (f"avg_{name}", durations.mean_ms),
         (f"min_{name}", int(durations.least_ms)),
@@ -271,7 +251,7 @@ def _durations(name: str, durations: Durations) -> list[tuple[str, Value]]:
 
 def _own_figures(status: Status) -> list[tuple[str, Value]]:
     room, undecided, votes = status.disk_reserve, status.undecided, status.votes
-    windows = undecided.windows
+    counts = undecided.counts
     return [
         ("coord_replica", status.replica_id),
         ("coord_serving", int(status.serving)),
@@ -285,12 +265,12 @@ def _own_figures(status: Status) -> list[tuple[str, Value]]:
         ("coord_adopted_epoch", undecided.adopted_epoch),
         ("coord_durable_index", undecided.durable_index),
         ("coord_newest", " ".join(f"{index}:{epoch}" for index, epoch in undecided.newest)),
-        ("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in windows.votes)),
-        ("coord_window", windows.window),
-        ("coord_entries_total", windows.committed),
-        ("coord_entries_by_votes_total", windows.by_votes),
-        ("coord_collisions_total", windows.collisions),
-        ("coord_settled_entries_total", windows.settled),
+        ("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in undecided.votes)),
+        ("coord_window", undecided.window),
+        ("coord_entries_total", counts.committed),
+        ("coord_entries_by_votes_total", counts.by_votes),
+        ("coord_collisions_total", counts.collisions),
+        ("coord_settled_entries_total", counts.settled),
         ("coord_digest", f"{status.digest:016x}"),
         ("coord_ensemble", shown_number(status.ensemble)),
         ("coord_commit", dict(status.environment).get("coord.commit", "")),
@@ -321,21 +301,8 @@ def _spaced(replicas: Iterable[int]) -> str:
     return " ".join(map(str, replicas))
 
 
-def numbers(status: Status) -> list[tuple[str, int | float]]:
-    """Return the figures that are numbers, and numbers for some that are texts.
-
-    Where the text is there only when there is something to tell, so is its number.
-    """
-    rows = []
-    for name, value in figures(status):
-        number = _number(name, value, status) if isinstance(value, str) else value
-        if number is not None:
-            rows.append((name, number))
-    return rows
-
-
 def _number(name: str, text: str, status: Status) -> int | None:
-    """What stands for a text among the numbers; None: nothing."""
+    """Return the number that stands for a text in `mntr`; None to leave the line out."""
     if name == "coord_digest":
         return status.digest & EXACT
     if name == "coord_ensemble":
@@ -348,36 +315,33 @@ def _number(name: str, text: str, status: Status) -> int | None:
 
 
 EXACT: Final = (1 << 53) - 1
-"""Numbers up to here are the same in every monitoring, though it knows only floating point."""
+"""Monitoring tools that use floats hold integers exactly up to here."""
 
 
 def _mntr(status: Status) -> str:
-    return _lines([*_texts(status), *numbers(status)])
-
-
-def _texts(status: Status) -> list[tuple[str, Value]]:
-    """The three texts that everybody expects from ZooKeeper."""
-    version = f"{VERSION}, built on {BUILT_ON}"
-    return [("version", version), ("server_state", status.mode), ("peer_state", status.mode)]
+    rows: list[tuple[str, Value]] = []
+    for name, value in figures(status):
+        is_own_text = isinstance(value, str) and name.startswith("coord_")
+        shown = _number(name, str(value), status) if is_own_text else value
+        if shown is not None:
+            rows.append((name, shown))
+    return _lines(rows)
 
 
 def _tell(status: Status) -> str:
-    """All that `mntr` told before it was kept to numbers, and what `coord status` needs besides."""
-    votes, configuration = status.votes, status.configuration
-    members = () if configuration is None else configuration.members
+    """Return all figures with their texts, and what else `coord status` needs."""
     needed = (f"{_spaced(voters)}: {text}" for voters, text in status.undecided.needed)
     rows = [
         ("coord_needed", "; ".join(needed)),
         ("coord_not_compiled", dict(status.environment).get("coord.not_compiled", "")),
-        ("coord_counting", _spaced(votes.counting)),
-        ("coord_without_vote", _spaced(votes.lost)),
-        *((f"coord_client_{member.id}", member.client_address or "") for member in members),
+        ("coord_counting", _spaced(status.votes.counting)),
+        ("coord_without_vote", _spaced(status.votes.lost)),
+        *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
     ]
     return _lines([*figures(status), *rows])
 
 
 def _lines(rows: Iterable[tuple[str, Value]]) -> str:
-    """One line for each; what was written by people stays on its line."""
     return "".join(
         f"zk_{key}\t{_decimal(value) if isinstance(value, float) else _one_line(str(value))}\n"
         for key, value in rows
@@ -389,8 +353,8 @@ def _one_line(text: str) -> str:
 
 
 WORDS: Final[dict[str, Callable[[Status], str]]] = {
-    "ruok": _ruok,
-    "srvr": _srvr,
+    "ruok": lambda _status: "imok",
+    "srvr": lambda status: _head(status) + _body(status),
     "stat": _stat,
     "mntr": _mntr,
     "tell": _tell,
@@ -410,7 +374,7 @@ SLICED: Final[dict[str, Callable[[Status], Slices]]] = {
     "wchc": _wchc,
     "wchp": _wchp,
 }
-"""Those whose answers grow with the tree, or with what is watched."""
+"""The words whose answers grow with the tree or the watches."""
 
-OF_WHO_SERVES: Final = frozenset({"cons", "dirs", "hash", "srvr", "stat", "wchc", "wchp"})
-"""What a replica without a leader does not answer; others say so in their own ways."""
+NEED_LEADER: Final = frozenset({"cons", "dirs", "hash", "srvr", "stat", "wchc", "wchp"})
+"""A replica without a leader refuses these. The other words show that state themselves."""

@@ -1,15 +1,14 @@
-"""What `/metrics` tells: the text form of Prometheus, as `promtool check metrics` wants it.
+"""Renders `/metrics` in Prometheus's text format, as `promtool check metrics` wants it.
 
 Rules:
-
-1. Each metric has a help text and a type; a counter ends in `_total`; units are seconds and bytes.
-2. The names of ZooKeeper's own provider are there too, in its units, since its documentation and
-   everybody's dashboards alert on them. Where such a name breaks rule 1, its type is `untyped`.
-3. Texts are labels of `coord_info`, which is always 1; those that change with the log are left out,
-   for each change would be a new time series.
+1. Each metric has a help text and a type. Counters end in `_total`; units are seconds and bytes.
+2. The metrics of ZooKeeper's own provider keep their names and units, because dashboards and alerts
+   use them. Those that break rule 1 have the type `untyped`.
+3. Texts are labels of `coord_info`, which is always 1. Texts that change with the log are left out,
+   because each change would start a new time series.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from itertools import accumulate
 from typing import Final, Literal
 
@@ -18,50 +17,54 @@ from coord.status.four_letter_words import figures
 from coord.status.status import Status, Votes
 
 FLEETING: Final = frozenset({"coord_digest", "coord_newest", "coord_votes"})
-"""Texts that change with the log."""
-
 Kind = Literal["counter", "gauge", "histogram", "summary", "untyped"]
 Samples = Iterable[tuple[str, float]]
-"""What stands behind the name (a suffix, labels), and the value."""
+"""Pairs of what follows the name (a suffix, labels) and the value."""
+Metric = tuple[str, Kind, str, Samples]
+SPARE: Final = "How many more voters may fail before a quorum is missing; -1: it is missing."
 
 
 def metrics(status: Status) -> str:
-    """Return the page."""
-    known, process = dict(figures(status)), status.measurements.process()
+    known = dict(figures(status))
+    rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
+    rows += [*_process(status.measurements.process()), *_durations(status), *_others(status)]
+    rows.append(("coord_info", "gauge", "Texts about this replica, as labels.", _info(known)))
+    return "".join(_metric(*row) for row in rows)
+
+
+def _process(used: ProcessStats) -> Iterator[Metric]:
+    """The metrics that every client library of Prometheus exports."""
+    yield "process_cpu_seconds_total", "counter", "Processor time so far.", _one(used.cpu_s)
+    yield "process_resident_memory_bytes", "gauge", "Resident memory.", _one(used.resident_bytes)
+    yield "process_open_fds", "gauge", "Open descriptors.", _one(used.open_files)
+    yield "process_max_fds", "gauge", "Limit on open descriptors.", _one(used.files_max)
+    yield "process_start_time_seconds", "gauge", "Unix time of the start.", _one(used.started_s)
+
+
+def _durations(status: Status) -> Iterator[Metric]:
+    syncs, elections = status.measurements.log_syncs, status.measurements.elections
+    rounds = status.measurements.rounds.durations()
+    for name, text, durations in (
+        ("coord_write_seconds", "Writes of clients here, from arrival to reply.", status.writes),
+        ("coord_log_sync_seconds", "Durable writes of the log.", syncs),
+        ("coord_round_seconds", "Rounds of the replica's loop, for which reads wait.", rounds),
+        ("coord_leaderless_seconds", "Periods in which this replica had no leader.", elections),
+    ):
+        yield name, "histogram", text, _histogram(durations)
+    yield "fsynctime", "summary", "Durable writes of the log, in ms.", _summary(syncs)
+    yield "election_time", "summary", "Periods without a leader, in ms.", _summary(elections)
+
+
+def _others(status: Status) -> Iterator[Metric]:
     peers = [(f'{{peer="{peer.replica}"}}', peer.stored) for peer in status.peers]
-    return "".join(
-        [
-            *(_metric(name, *row, _one(known.get(name))) for name, row in TOLD.items()),
-            *(
-                _metric(name, kind, words, _one(read(process)))
-                for name, (read, kind, words) in PROCESS.items()
-            ),
-            *(
-                _metric(name, "histogram", words, _histogram(read(status)))
-                for name, (read, words) in HISTOGRAMS.items()
-            ),
-            *(
-                _metric(name, "summary", words, _summary(read(status)))
-                for name, (read, words) in SUMMARIES.items()
-            ),
-            _metric(
-                "coord_requests_total",
-                "counter",
-                "Requests of clients.",
-                _one(status.total.received),
-            ),
-            _metric(
-                "coord_replies_total", "counter", "Replies to clients.", _one(status.total.sent)
-            ),
-            _metric("coord_spare_replicas", "gauge", SPARE, _spare(status.votes)),
-            _metric("coord_peer_index", "gauge", "Leader: newest entry that a peer has.", peers),
-            _metric("coord_info", "gauge", "Texts about this replica, as labels.", _info(known)),
-        ]
-    )
+    yield "coord_requests_total", "counter", "Requests of clients.", _one(status.total.received)
+    yield "coord_replies_total", "counter", "Replies to clients.", _one(status.total.sent)
+    yield "coord_spare_replicas", "gauge", SPARE, _spare(status.votes)
+    yield "coord_peer_index", "gauge", "Leader: newest entry that a peer has.", peers
 
 
 def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
-    """Return the lines of one metric; none where it has no value now."""
+    """Return the lines of one metric; "" if it has no value now."""
     lines = [f"{name}{rest} {value!r}\n" for rest, value in samples]
     return f"# HELP {name} {words}\n# TYPE {name} {kind}\n{''.join(lines)}" if lines else ""
 
@@ -72,7 +75,6 @@ def _one(value: str | float | None) -> Samples:
 
 
 def _histogram(durations: Durations) -> Samples:
-    """In seconds."""
     for bound_ms, count in zip(BOUNDS_MS, accumulate(durations.counts), strict=False):
         yield f'_bucket{{le="{bound_ms / 1000:g}"}}', count
     yield '_bucket{le="+Inf"}', durations.count
@@ -81,7 +83,6 @@ def _histogram(durations: Durations) -> Samples:
 
 
 def _summary(durations: Durations) -> Samples:
-    """In ms, as ZooKeeper tells it."""
     return [("_sum", durations.sum_ms), ("_count", durations.count)]
 
 
@@ -104,7 +105,7 @@ def _quoted(text: str) -> str:
     return f'"{escaped}"'
 
 
-TOLD: Final[dict[str, tuple[Kind, str]]] = {
+FIGURES: Final[dict[str, tuple[Kind, str]]] = {
     "avg_latency": ("gauge", "Mean time of a write since the start, in ms."),
     "max_latency": ("gauge", "Longest time of a write since the start, in ms."),
     "min_latency": ("gauge", "Shortest time of a write since the start, in ms."),
@@ -112,7 +113,7 @@ TOLD: Final[dict[str, tuple[Kind, str]]] = {
     "packets_sent": ("untyped", "Replies to clients."),
     "num_alive_connections": ("gauge", "Client connections."),
     "connection_request_count": ("untyped", "Clients that were let in to ask for a session."),
-    "connection_rejected": ("untyped", "Clients turned away, as there were too many."),
+    "connection_rejected": ("untyped", "Clients refused by a connection limit."),
     "outstanding_requests": ("gauge", "Writes that wait for a commit."),
     "pending_syncs": ("gauge", "Syncs that wait for the leader."),
     "uptime": ("untyped", "Time since the start, in ms."),
@@ -121,13 +122,13 @@ TOLD: Final[dict[str, tuple[Kind, str]]] = {
     "ephemerals_count": ("untyped", "Ephemeral znodes."),
     "approximate_data_size": ("gauge", "Bytes of all data and paths."),
     "global_sessions": ("gauge", "Sessions of the ensemble."),
-    "local_sessions": ("gauge", "Connected sessions that this replica knows alone."),
+    "local_sessions": ("gauge", "Connected sessions that only this replica knows."),
     "open_file_descriptor_count": ("untyped", "Open descriptors; each connection takes one."),
     "max_file_descriptor_count": ("untyped", "Descriptors that the process may open."),
     "log_syncs": ("untyped", "Durable writes of the log."),
     "synced_followers": ("gauge", "Leader: voters that follow and are in step."),
     "synced_observers": ("gauge", "Leader: others that follow and are in step."),
-    "synced_non_voting_followers": ("gauge", "Leader: those of them that are to vote."),
+    "synced_non_voting_followers": ("gauge", "Leader: learners that are in step."),
     "learners": ("gauge", "Leader: replicas that answer it."),
     "quorum_size": ("gauge", "Leader: voters of the ensemble."),
     "coord_replica": ("gauge", "Id of this replica."),
@@ -142,88 +143,31 @@ TOLD: Final[dict[str, tuple[Kind, str]]] = {
     "coord_durable_index": ("gauge", "Newest entry on the disk."),
     "coord_window": ("gauge", "The window in which it votes without the leader; 0: none."),
     "coord_entries_total": ("counter", "Entries committed while it had a leader."),
-    "coord_entries_by_votes_total": ("counter", "Those that voters decided without the leader."),
-    "coord_collisions_total": ("counter", "Leader: windows that ended because writes had met."),
-    "coord_settled_entries_total": (
-        "counter",
-        "Leader: entries that it appended itself when a window ended.",
-    ),
+    "coord_entries_by_votes_total": ("counter", "Entries that voters decided without the leader."),
+    "coord_collisions_total": ("counter", "Leader: windows closed by colliding writes."),
+    "coord_settled_entries_total": ("counter", "Leader: entries it appended to close windows."),
     "coord_voters_configured": ("gauge", "Voters of the ensemble."),
-    "coord_voters_counting": (
-        "gauge",
-        "Voters that are heard, with the disk with which they were admitted.",
-    ),
-    "coord_voters_without_vote": (
-        "gauge",
-        "Voters that run without the disk with which they were admitted.",
-    ),
-    "coord_warnings": ("gauge", "What an operator should look at, in numbers."),
+    "coord_voters_counting": ("gauge", "Voters that answer, and have their admitted disk."),
+    "coord_voters_without_vote": ("gauge", "Voters that run without their admitted disk."),
+    "coord_warnings": ("gauge", "Number of warnings for the operator."),
     "coord_disk_free_bytes": ("gauge", "Free on the volume of the data folder."),
     "coord_log_disk_free_bytes": ("gauge", "Free on the log's own volume; -1: it has none."),
     "coord_files_gone": ("gauge", "1 while files of the data folder are gone or replaced."),
-    "coord_disk_hangs": ("gauge", "1 while a write of the log does not come to its end."),
+    "coord_disk_hangs": ("gauge", "1 while a write of the log hangs."),
     "coord_disk_short": ("gauge", "1 while one of these volumes is nearly full."),
     "coord_log_disk_short": ("gauge", "1 while the log's own volume is nearly full."),
     "coord_disk_filling": ("gauge", "1 while the data folder's volume has little room left."),
     "coord_log_disk_filling": ("gauge", "1 while the log's own volume has little room left."),
     "coord_writes_refused": ("gauge", "1 while writes that take room are refused."),
-    "coord_refusals_total": (
-        "counter",
-        "Requests and connections of clients that were refused for a reason in the log.",
-    ),
+    "coord_refusals_total": ("counter", "Refused requests and connections; the log says why."),
     "coord_backup_until_seconds": (
         "gauge",
-        "Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here.",
+        "Unix time up to which the followed backup is complete; 0: it does not read from here.",
     ),
     "coord_backup_rehearsed_seconds": (
         "gauge",
-        "When the follower's folder was last restored in a rehearsal, since 1970; 0: not known.",
+        "Unix time of the followed backup's last rehearsed restore; 0: unknown.",
     ),
     "coord_majority_lag": ("gauge", "Leader: committed entries that no majority has stored."),
 }
-"""The figures of `mntr` that are metrics: type, help."""
-
-HISTOGRAMS: Final[dict[str, tuple[Callable[[Status], Durations], str]]] = {
-    "coord_write_seconds": (
-        lambda status: status.writes,
-        "Writes of clients here, from their arrival to the reply.",
-    ),
-    "coord_log_sync_seconds": (
-        lambda status: status.measurements.log_syncs,
-        "Durable writes of the log.",
-    ),
-    "coord_round_seconds": (
-        lambda status: status.measurements.rounds.durations(),
-        "Rounds of the replica's loop: a read waits so long at most, unless behind a write.",
-    ),
-    "coord_leaderless_seconds": (
-        lambda status: status.measurements.elections,
-        "How long this replica had no leader, each time until it had one.",
-    ),
-}
-"""What can be slow now."""
-
-SUMMARIES: Final[dict[str, tuple[Callable[[Status], Durations], str]]] = {
-    "fsynctime": (
-        lambda status: status.measurements.log_syncs,
-        "Durable writes of the log, in ms.",
-    ),
-    "election_time": (
-        lambda status: status.measurements.elections,
-        "How long this replica had no leader, each time, in ms.",
-    ),
-}
-"""The same under ZooKeeper's names."""
-
-PROCESS: Final[dict[str, tuple[Callable[[ProcessStats], float], Kind, str]]] = {
-    "process_cpu_seconds_total": (lambda p: p.cpu_s, "counter", "Processor time so far."),
-    "process_resident_memory_bytes": (lambda p: p.resident_bytes, "gauge", "Memory that it holds."),
-    "process_open_fds": (lambda p: p.open_files, "gauge", "Open descriptors."),
-    "process_max_fds": (lambda p: p.files_max, "gauge", "Descriptors that it may open."),
-    "process_start_time_seconds": (lambda p: p.started_s, "gauge", "Its start, since 1970."),
-}
-"""What every client library of Prometheus tells."""
-
-SPARE: Final = (
-    "So many more voters may fail, whichever they are, before a quorum is missing; -1: it is."
-)
+"""The type and help text of each figure of `mntr` that is a metric."""

@@ -1,4 +1,4 @@
-"""Which quorums can be had: who counts, who is heard, and who is missing."""
+"""Works out which voters a replica hears, and which quorums they make."""
 
 from typing import Final
 
@@ -18,7 +18,7 @@ EMPTY: Final = (
 
 
 def missing(replica: Replica) -> str:
-    """Say which quorum cannot be had, what that stops, and who is to be started; "": none."""
+    """Say which quorum is missing, what that stops, and whom to start; "" if none is missing."""
     membership = replica.node.membership
     up, voteless = votes(replica)
     absent = [voter for voter in membership.voters if voter not in up]
@@ -38,19 +38,19 @@ def missing(replica: Replica) -> str:
 
 
 def needed(membership: Membership) -> QuorumSystem:
-    """Return the system whose quorums are needed: one of each of two while the ensemble changes."""
+    """Return the quorum system in force. During a change it is the joint one of old and new."""
     return joint([electorate.system for electorate in membership.electorates])
 
 
 def is_outside(replica: Replica) -> bool:
-    """Whether it is to join an ensemble that serves, and has nothing of that yet."""
+    """Whether the replica is joining a running ensemble, and has received nothing from it."""
     return replica.settings.joins and replica.node.membership.is_founding
 
 
 def votes(replica: Replica) -> tuple[frozenset[int], frozenset[int]]:
-    """Return the voters that count and are heard, and those that run without their vote.
+    """Return the voters that count and answer, and those that run but have lost their vote.
 
-    A voter whose disk is not the one with which it was admitted has lost its vote.
+    A voter loses its vote if its disk is not the one with which it was admitted.
     """
     membership, ready = replica.node.membership, replica.links.ready
     disk_ids = {peer: link.disk_id for peer, link in ready.items() if peer in membership.voters}
@@ -62,10 +62,10 @@ def votes(replica: Replica) -> tuple[frozenset[int], frozenset[int]]:
 
 
 def silent(replica: Replica) -> set[int]:
-    """Those who do not answer, though their links are open.
+    """Return the peers that have an open link, but do not answer.
 
-    A leader asks with each heartbeat; a voter without a leader, at least once in an election's
-    time. Who follows asks nobody.
+    A leader asks with each heartbeat, and a voter without a leader at least once per election
+    timeout. A follower asks nobody, so it cannot tell.
     """
     node, election_ms = replica.node, replica.settings.node.election_ms
     if node.leader == replica.id:
@@ -78,9 +78,9 @@ def silent(replica: Replica) -> set[int]:
 
 
 def majority_lag(node: Node) -> int:
-    """Return how many entries a leader has committed that no majority is known to have stored.
+    """Return how many committed entries no majority is known to have stored; 0 on a follower.
 
-    Where few replicate, they are what the loss of those few would cost; 0 where it does not lead.
+    With a small replication quorum, losing that quorum's disks would lose these entries.
     """
     own = node.leader
     if own is None or node.role is not RoleName.LEADER:

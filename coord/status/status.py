@@ -1,10 +1,11 @@
-"""What a replica says of itself at one moment: the record that every page and word is made of."""
+"""`Status` describes a replica at one moment. All pages and four-letter words are built from it."""
 
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 
-from coord.consensus.configuration import Configuration
+from coord.consensus.configuration import Configuration, EnsembleMember
 from coord.consensus.node import Node
+from coord.consensus.role import WindowCounts
 from coord.frozen import frozen
 from coord.operations.machine import StateMachine
 from coord.operations.slices import SLICE_NAMES
@@ -17,36 +18,28 @@ from coord.replica.throttle import Throttle
 from coord.status.quorums import majority_lag, missing, needed, silent, votes
 
 Listing = Generator[tuple[int, Sequence[bytes]], None, None]
-"""Session ids, each with up to SLICE_NAMES paths. The state may change between two of them."""
+"""Session ids, each with up to SLICE_NAMES paths. A session may recur, and the state may change
+between two items."""
 
 
 @frozen
 class ConnectionStatus:
-    """One client connection."""
-
     address: str
-    """Peer as host:port."""
     is_secure: bool
-    """Whether it is over TLS."""
     queued: int
-    """Requests without an answer."""
+    """Requests without a reply yet."""
     received: int
-    """Requests so far."""
     sent: int
-    """Replies so far."""
     session_id: int
-    """0: not attached."""
+    """0 if no session is attached."""
     is_local: bool
-    """Whether this replica knows the session alone."""
     timeout_ms: int
-    """Negotiated session timeout."""
     last_opcode: int
-    """Op code of the newest request."""
 
 
 @frozen
 class ConnectionStatuses:
-    """The client connections of a replica; each is described only when somebody asks for it."""
+    """A replica's client connections. Each is described only on demand."""
 
     _connections: tuple[Connection, ...]
 
@@ -58,65 +51,44 @@ class ConnectionStatuses:
 
     @property
     def local_count(self) -> int:
-        """How many have a session that this replica knows alone."""
         return sum(each.is_local for each in self._connections)
 
     @property
     def syncing_count(self) -> int:
-        """How many wait for the leader's answer to a sync."""
         return sum(each.sync is not None for each in self._connections)
 
 
 @frozen
-class Windows:
-    """What replicas commit without the leader; all 0 where there are no fast quorums."""
-
-    window: int
-    """The one in which writes of clients here are offered to all voters; 0: the leader has them."""
-    votes: tuple[tuple[int, int], ...]
-    """Index and chain of the first entries for which it has voted, and which are not decided."""
-    committed: int
-    """Entries that were committed while there was a leader, since the start."""
-    by_votes: int
-    """Those among them that voters decided without it."""
-    collisions: int
-    """Leader: windows that ended because writes had met."""
-    settled: int
-    """Leader: entries that it appended itself when a window ended."""
-
-
-@frozen
 class Undecided:
-    """What may become of the end of the log depends on this, and on the same of the others."""
+    """The uncommitted end of the log. `coord status --explain` compares it across replicas."""
 
     voters: tuple[int, ...]
-    """Who decides: replica ids, ascending."""
     needed: tuple[tuple[tuple[int, ...], str], ...]
-    """Voters and quorums of each configuration in force: two while the ensemble changes."""
+    """The voters and quorums of each configuration in force: two during a change."""
     adopted_epoch: int
-    """Epoch whose leader's history is on the disk; a later one may be promised."""
+    """The epoch whose history is on the disk. A later one may be promised."""
     durable_index: int
-    """Newest entry that is on the disk."""
     newest: tuple[tuple[int, int], ...]
-    """Index and epoch of the newest entries that are not known to be committed, a few."""
-    windows: Windows
-    """What is decided without the leader."""
+    """The index and epoch of the newest entries that are not known to be committed."""
+    window: int
+    """The fast path's open window; 0 if writes go through the leader."""
+    votes: tuple[tuple[int, int], ...]
+    """The index and chain of this replica's first undecided votes."""
+    counts: WindowCounts
 
 
 @frozen
 class Votes:
-    """Who counts, as far as this replica knows."""
+    """The voters, as far as this replica knows."""
 
     configured: tuple[int, ...]
-    """The voters, ascending."""
     counting: tuple[int, ...]
-    """Those who are heard, with the disk with which they were admitted."""
+    """Those that answer, and have the disk with which they were admitted."""
     lost: tuple[int, ...]
-    """Those who run without that disk: they follow, and do not vote."""
+    """Those that run without that disk. They follow, but do not vote."""
     spare_for_election: int
-    """So many more may fail, whichever they are, and a leader can be elected; -1: none can."""
+    """How many more voters may fail, whichever they are; -1 if the quorum is missing already."""
     spare_for_replication: int
-    """So many more may fail, and a leader can commit; -1: none can."""
 
 
 @frozen
@@ -124,136 +96,97 @@ class Peer:
     """Another member, as the leader sees it."""
 
     replica: int
-    """Its id."""
     stored: int
-    """It has stored the log up to here, in this epoch; -1 while it has not adopted it."""
+    """The last index that it has stored; -1 until it has adopted the leader's history."""
     is_heard: bool
-    """Whether it answers."""
     is_voter: bool
-    """Whether it counts."""
 
     @property
     def is_in_step(self) -> bool:
-        """Whether it follows, and has adopted the leader's history."""
         return self.is_heard and self.stored >= 0
 
 
 @frozen
 class Status:
-    """A replica at one moment."""
+    """A replica at one moment. The help texts in `metrics` explain the plain figures."""
 
     replica_id: int
-    """Its id."""
     mode: str
     """"leader", "follower", "observer", "standalone", "read-only" or "looking"."""
     serving: bool
-    """Whether it has a leader that a quorum confirms (its lease holds)."""
+    """Whether it has a leader that a quorum confirms, so that its lease holds."""
     epoch: int
-    """Epoch it follows or leads."""
     leader: int
-    """Replica id of the leader; 0: none known."""
+    """0 if none is known."""
     zxid: int
-    """Newest operation applied here."""
     commit_index: int
-    """Newest entry known to be committed."""
     applied_index: int
-    """Newest entry applied here."""
     last_index: int
-    """Newest entry in the log."""
     undecided: Undecided
-    """What is known of entries that are not committed."""
     digest: int
-    """Digest over all paths, data, ACLs, stats and sessions."""
     configuration: Configuration | None
-    """Who belongs to the ensemble; None: it is not founded yet."""
+    """None before the founding."""
     missing: str
-    """Which quorum cannot be had, in words; empty: none."""
+    """The missing quorum, in words; "" if none."""
     votes: Votes
-    """Who counts."""
     disk_reserve: DiskReserve
-    """What it knows of the room on the disks."""
     warnings: tuple[str, ...]
-    """What an operator should look at."""
     connections: ConnectionStatuses
-    """All client connections here."""
     throttle: Throttle
-    """Knows how many clients asked for a session."""
     session_count: int
-    """Sessions of the whole ensemble."""
     sessions: Callable[[], Iterator[tuple[int, int]]]
-    """Goes through session id and timeout in ms of each."""
+    """Yields each session's id and timeout in ms."""
     ephemeral_count: int
-    """Ephemeral znodes."""
     ephemerals: Callable[[], Listing]
-    """Goes through session ids and ephemeral paths; one with many comes several times."""
     watchers: int
     """Connections with a watch."""
     watched_paths: int
-    """Paths that are watched."""
     watches: int
-    """All watches."""
     watched: Callable[[], Listing]
-    """Goes through session ids and the paths that they watch; one with many comes several times."""
     watching: Callable[[], Iterator[tuple[bytes, list[int]]]]
-    """Goes through the watched paths, each with the ids of the sessions that watch it."""
+    """Yields each watched path with the ids of its sessions."""
     node_count: int
-    """Znodes, /zookeeper included; the root counts twice, as in ZooKeeper."""
+    """The root counts twice, as in ZooKeeper."""
     data_bytes: int
-    """Approximate size of all data and paths."""
     outstanding: int
-    """Writes of this replica's clients that wait for a commit."""
     total: RequestCounts
-    """Requests and replies since the start."""
     writes: Durations
-    """How long they took, from their arrival here to their reply."""
     recent: RequestCounts
-    """Requests and replies since an operator let them be counted anew, or since the start."""
+    """Like `total`, but since the last `srst`. The same goes for `recent_writes`."""
     recent_writes: Durations
-    """How long those since then took."""
     measurements: Measurements
-    """How long other things took, and the process."""
     uptime_ms: int
-    """Since the start of the process."""
     peers: tuple[Peer, ...]
-    """Leader only: the other members."""
+    """Empty except on a leader."""
     majority_lag: int
-    """Leader only: entries that are committed and not yet on a majority."""
     settings: tuple[tuple[str, str], ...]
-    """Configuration as the word `conf` prints it."""
+    """The output of the word `conf`."""
     environment: tuple[tuple[str, str], ...]
-    """Host and interpreter as the word `envi` prints them."""
+    """The output of the word `envi`."""
     disk_hangs: bool = False
-    """Whether a write of the log does not come to its end."""
     files_gone: bool = False
-    """Whether files of the data folder were deleted, moved or replaced since the start."""
     followed_until_s: int = 0
-    """Up to when `coord backup --follow` has all, since 1970; 0: it has not asked here."""
     rehearsed_s: int = 0
-    """When a restore of its folder was last rehearsed, since 1970; 0: it has told of none here."""
 
     @property
-    def pending_syncs(self) -> int:
-        """Syncs of this replica's clients that wait for the leader; each has one at a time."""
-        return self.connections.syncing_count
+    def members(self) -> tuple[EnsembleMember, ...]:
+        return () if self.configuration is None else self.configuration.members
 
     @property
     def ensemble(self) -> int:
-        """Ensemble id; 0: not founded yet."""
         return 0 if self.configuration is None else self.configuration.ensemble
 
     @property
     def quorums(self) -> str:
-        """Text form of the quorum system in force."""
         return "" if self.configuration is None else self.configuration.quorums
 
     @property
     def latency_ms(self) -> tuple[int, float, int]:
-        """Least, mean and greatest time that a write took."""
+        """The least, mean and greatest duration of a write."""
         return _extremes(self.writes)
 
     @property
     def recent_latency_ms(self) -> tuple[int, float, int]:
-        """The same of `recent_writes`."""
         return _extremes(self.recent_writes)
 
 
@@ -262,7 +195,7 @@ def _extremes(durations: Durations) -> tuple[int, float, int]:
 
 
 NEWEST_SHOWN = 8
-"""Entries beyond the commit index of which a replica tells the epochs; and votes behind the log."""
+"""How many uncommitted entries, and how many votes, a status lists."""
 
 
 def status_of(
@@ -272,7 +205,6 @@ def status_of(
     started_ms: int = 0,
     warnings: tuple[str, ...] = (),
 ) -> Status:
-    """Describe a replica as it is now."""
     node, clients, machine = replica.node, replica.clients, replica.machine
     return Status(
         replica_id=replica.id,
@@ -338,19 +270,18 @@ def _described(connection: Connection) -> ConnectionStatus:
 
 
 def _sessions(machine: StateMachine) -> Iterator[tuple[int, int]]:
-    """A session that has ended by its turn is left out."""
+    """Skip the sessions that end during the listing."""
     for session in tuple(machine.sessions()):
         if (known := machine.session(session)) is not None:
             yield session, known.timeout_ms
 
 
 def _watched(replica: Replica) -> Listing:
-    """A connection that has gone by its turn watches nothing."""
     watches = replica.clients.watches
     for connection in tuple(replica.clients.connections):
         paths = watches.paths_of(connection)
         count = max(1, SLICE_NAMES // (1 + watches.bytes_of(connection) // (len(paths) * 400 + 1)))
-        for start in range(0, len(paths), count):  # fewer where they are long
+        for start in range(0, len(paths), count):  # fewer at a time if they are long
             yield connection.session_id, paths[start : start + count]
 
 
@@ -368,19 +299,9 @@ def _undecided(node: Node) -> Undecided:
         adopted_epoch=node.adopted_epoch,
         durable_index=node.durable_index,
         newest=node.newest_uncommitted(NEWEST_SHOWN),
-        windows=_windows(node),
-    )
-
-
-def _windows(node: Node) -> Windows:
-    counts = node.window_counts
-    return Windows(
         window=node.window,
         votes=node.newest_votes(NEWEST_SHOWN),
-        committed=counts.committed,
-        by_votes=counts.by_votes,
-        collisions=counts.collisions,
-        settled=counts.settled,
+        counts=node.window_counts,
     )
 
 

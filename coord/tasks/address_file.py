@@ -1,6 +1,6 @@
-"""Keeps the last addresses of names in the data folder: a replica may restart without the DNS.
+"""Stores the last addresses of host names in the data folder, so a replica can restart without DNS.
 
-The file is a cache. A replica does without one that it cannot read or write.
+The file is a cache. A replica ignores errors in reading or writing it.
 """
 
 import json
@@ -18,7 +18,6 @@ LOOK_EVERY_S: Final = 1.0
 
 
 def stored_addresses(folder: Path) -> dict[str, tuple[str, ...]]:
-    """Return what the file in this data folder holds."""
     with suppress(OSError, ValueError, AttributeError, TypeError):
         found = json.loads((folder / ADDRESSES).read_bytes())
         return {name: tuple(map(str, ips)) for name, ips in found.items()}
@@ -26,7 +25,7 @@ def stored_addresses(folder: Path) -> dict[str, tuple[str, ...]]:
 
 
 class AddressFile:
-    """Writes the file whenever a name has other addresses."""
+    """A chore that rewrites the file whenever the addresses of a name change."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / ADDRESSES
@@ -34,16 +33,16 @@ class AddressFile:
         self._writer = threading.Thread()
 
     def look(self) -> float:
-        """A chore; a thread writes, so that the replica does not wait for the flush."""
-        # Sorted, for name servers rotate their answers.
+        # Sorted, because name servers rotate their answers.
         now = {name: sorted(ips) for name, ips in names.in_use().items()}
         if now != self._written and not self._writer.is_alive():
-            self._written = now
             self._writer = threading.Thread(target=self._write, args=(now,), daemon=True)
-            with suppress(RuntimeError):  # the host gives this process no more threads
+            with suppress(RuntimeError):  # no thread is available
                 self._writer.start()
         return LOOK_EVERY_S
 
     def _write(self, addresses: dict[str, list[str]]) -> None:
-        with suppress(OSError), whole_file(self._path) as file:
-            file.write(json.dumps(addresses).encode())
+        with suppress(OSError):  # the next look tries again
+            with whole_file(self._path) as file:
+                file.write(json.dumps(addresses).encode())
+            self._written = addresses

@@ -1,12 +1,11 @@
-"""Backups that clients take of the tree while it is served: one at a time, piece by piece.
+"""Serves backups of the live tree to clients: one backup at a time, piece by piece.
 
-A client asks for each piece, so no more is read than it takes. Meanwhile the tree's file grows, for
-LMDB reuses nothing that the backup may still read: see `snapshots` for how much and how long. Who
-asks for nothing for a while gives the place up.
+The client requests each piece, so the replica never reads ahead. The tree's file grows meanwhile,
+because LMDB reuses no page that the backup may still read; `snapshots` limits that growth.
 
-Who follows the ensemble goes on behind the backup in the log, of which much may have come while it
-was taken. So that is kept, and then until half as much has come again: who has not read it by then
-reads hardly faster than others write, and a log that is long takes room for good.
+A followed backup goes on with the entries that were written during the backup. The replica keeps
+them until half as many again have been applied. A client that has not read them by then is barely
+faster than the writers, and a long log takes disk space for good.
 """
 
 import math
@@ -32,53 +31,50 @@ from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.requests import BACKUP_PIECES, EntriesReply
 
 IDLE_S: Final = 10.0
-"""After so long without a request the next client has its turn."""
-FLUSHED_WITHIN_S: Final = 120.0
-"""After so long without a tree to hand out another replica is to be asked: the disk hangs, or the
-tree is on its way here. A backup that waits for ever looks to cron as if all was well."""
+"""A client that requests nothing for this long loses its turn."""
+DATA_WITHIN_S: Final = 120.0
+"""After this long without data to serve, the client must try another replica: the disk hangs, or
+the tree is still arriving. To cron, a backup that waits for ever looks like a success."""
 LOOK_EVERY_S: Final = 1.0
 ENTRIES_BYTES: Final = 256 << 10
-"""So much of the log goes into one reply, or one entry that is longer."""
+"""The most log bytes in one reply, unless a single entry is longer."""
 
 
 @define
 class _Running:
-    """The backup that is being taken."""
-
     session_id: int
     least_index: int
     begun_s: float
     asked_s: float
     backup: Backup | None = None
     number: int = -1
-    """Of the last piece that was given."""
+    """The number of the last piece that was read."""
     pieces: deque[bytes] = attrs.field(factory=lambda: deque(maxlen=BACKUP_PIECES))
-    """It and those before it, in case their replies were lost."""
+    """The newest pieces, kept in case their replies were lost."""
     is_over: bool = False
-    """It was the last one."""
 
 
 class LiveBackups(Backups):
-    """The backups of one replica."""
+    """Serves a replica's backups, and the log entries for followed backups."""
 
     def __init__(self, checkpointer: Checkpointer, clock: Callable[[], float] = time.time) -> None:
         self._checkpointer = checkpointer
         self._clock = clock
         self._running: _Running | None = None
         self.followed_until_s = 0
-        """Up to when who follows has all that was written, since 1970; 0: nobody follows here."""
+        """The Unix time up to which the followed backup is complete; 0: none reads from here."""
         self.rehearsed_s = 0
-        """When a restore was last rehearsed, as a follower has told, since 1970; 0: none has."""
+        """The Unix time of its last rehearsed restore; 0: none was reported."""
         self._followed_s = self._fed_s = -math.inf
-        """When who follows asked last, and when that was told all there is, or some of it."""
+        """When the followed backup last asked, and when it last got entries or lacked none."""
         self._offered = 0, 0
-        """The newest entry that there was for who follows, and when that was."""
+        """The index that the followed backup must reach next, and when that was the newest."""
 
     def piece(self, caller: Caller, number: int, *, is_super: bool) -> bytes | None:
-        """Return the next piece for a client; None: another has its turn, or a flush is due.
+        """Return a piece; None while another client has its turn or a checkpoint is awaited.
 
-        Raises BadArguments when this is not the backup that the client has begun, OperationTimeout
-        when that cannot begin here.
+        Raises BadArguments if the piece belongs to no running backup of this client, and
+        OperationTimeout if no backup can begin here.
         """
         running, now_s = self._running, trio.current_time()
         if running is not None and running.session_id != caller.session_id:
@@ -96,7 +92,7 @@ class LiveBackups(Backups):
         if running.backup is None:
             running.backup = self._begun(caller, running.least_index, is_super=is_super)
             if running.backup is None:
-                self._wait_for_flush(running)
+                self._await_checkpoint(running)
                 return None
         if number == running.number + 1 and not running.is_over:
             self._read(running)
@@ -106,9 +102,10 @@ class LiveBackups(Backups):
         return running.pieces[-1 - back]
 
     def entries(self, after: int, rehearsed_s: int = 0) -> EntriesReply:
-        """Return the next applied entries of the log; raises BadArguments when they are gone.
+        """Return the next applied entries; raises BadArguments if they are trimmed or damaged.
 
-        And OperationTimeout when the disk does not take them: then another replica has them.
+        Raises OperationTimeout if the disk does not store them, so the client tries another
+        replica.
         """
         try:
             found = self._checkpointer.entries(after, ENTRIES_BYTES)
@@ -118,7 +115,7 @@ class LiveBackups(Backups):
         lacks_nothing = found or after >= self._checkpointer.applied_index
         if lacks_nothing or self._followed_s - before_s > IDLE_S:
             self._fed_s = self._followed_s
-        elif self._followed_s - self._fed_s > FLUSHED_WITHIN_S:
+        elif self._followed_s - self._fed_s > DATA_WITHIN_S:
             raise OperationTimeout
         self._note_follower(after)
         self.rehearsed_s = rehearsed_s or self.rehearsed_s
@@ -127,9 +124,9 @@ class LiveBackups(Backups):
         return EntriesReply(ensemble, tuple(jute.encode(without_key(entry)) for entry in found))
 
     def _note_follower(self, after: int) -> None:
-        """Who asks for what comes after an entry has stored all up to there.
+        """Record the followed backup's progress: it has stored all entries up to `after`.
 
-        That is not all where the disk hangs: then more was applied than can be read here.
+        The target is the applied index, because a hanging disk holds fewer entries than that.
         """
         offered, offered_s = self._offered
         newest = self._checkpointer.applied_index
@@ -138,7 +135,7 @@ class LiveBackups(Backups):
             self._offered = newest, int(self._clock())
 
     def end(self) -> None:
-        """Let go of the tree."""
+        """Close the running backup, if any."""
         running, self._running = self._running, None
         if running is not None and running.backup is not None:
             running.backup.close()
@@ -146,7 +143,7 @@ class LiveBackups(Backups):
                 self._checkpointer.need_log(0, 0)
 
     def look(self) -> float:
-        """End what nobody goes on with; a chore."""
+        """End a backup that its client has abandoned; a chore."""
         running = self._running
         if running is not None and trio.current_time() - running.asked_s > IDLE_S:
             self.end()
@@ -164,11 +161,10 @@ class LiveBackups(Backups):
             self._checkpointer.need_log(least_index, sys.maxsize)
         return begun
 
-    def _wait_for_flush(self, running: _Running) -> None:
-        """Raise OperationTimeout when there should be a tree by now."""
-        if self._checkpointer.is_scrubbing:  # a large one, just after a start
+    def _await_checkpoint(self, running: _Running) -> None:
+        if self._checkpointer.is_scrubbing:  # checkpoints wait for that, after a start
             running.begun_s = running.asked_s
-        if running.asked_s - running.begun_s > FLUSHED_WITHIN_S:
+        if running.asked_s - running.begun_s > DATA_WITHIN_S:
             self.end()
             raise OperationTimeout
 

@@ -1,24 +1,21 @@
-"""What a replica looks at again and again: its disk, its memory, what to write to its log.
+"""Runs a replica's periodic checks: disk space, memory, log lines.
 
-Chores have no timers: waking a process costs more than any of them. The loop does those that are
-due after a round that happens anyway.
+Chores have no timers, because waking the process costs more than any of them. The loop runs the due
+ones after a round that happens anyway.
 """
 
 from collections.abc import Callable
 from typing import Final
 
 Chore = Callable[[], float]
-"""Does its work, and returns after how many seconds to do it again."""
+"""Does its work, and returns the seconds until its next run."""
 
 IDLE_TIMES: Final = 16
-"""An idle replica waits so many times as long: little changes there."""
+"""An idle replica stretches each interval by this factor, but not beyond IDLE_MS_MAX."""
 IDLE_MS_MAX: Final = 4000
-"""But it stretches no wait beyond this."""
 
 
 class Chores:
-    """The chores of one replica."""
-
     def __init__(self, *chores: Chore) -> None:
         self._chores = chores
         self._due_ms = [0] * len(chores)
@@ -26,7 +23,6 @@ class Chores:
         self._next_ms = self._next_idle_ms = 0
 
     def do(self, now_ms: int, *, is_idle: bool) -> None:
-        """Do those that are due."""
         if now_ms < (self._next_idle_ms if is_idle else self._next_ms):
             return
         for place, due_ms in enumerate(self._idle_due_ms if is_idle else self._due_ms):

@@ -11,14 +11,14 @@ from coord.replica.memory import OBJECT_BYTES
 from coord.tasks.faults import OWN_FAULTS, described
 from coord.tasks.poller import SEND_BYTES, SHORT_BYTES, Poller, receive, send_buffer_of
 from coord.tasks.readiness import BROKEN, READ, WRITE
-from coord.tasks.tcp import limit_unsent
+from coord.tasks.sockets import limit_unsent
 from coord.tasks.tls import Stream, TlsSocket
 from coord.wire.connection import ServerState
 from coord.wire.records import Id
 
 TERSE_BYTES: Final = 100
-"""A client whose requests are shorter is read for a quarter of its share: a round takes as long as
-it has requests, and so has some 3,000 at most."""
+"""A client with shorter requests gets a quarter of its share of bytes. A round's time depends on
+its number of requests, and this keeps them below about 3,000."""
 
 
 class ClientSocket:
@@ -44,7 +44,7 @@ class ClientSocket:
         address: str,
         shown: tuple[Id, ...] = (),
     ) -> None:
-        """`shown`: who the client is by its certificate."""
+        """`shown` holds the identities from the client's certificate."""
         self._poller = poller
         self._clients = clients
         self._socket = sock
@@ -59,23 +59,21 @@ class ClientSocket:
 
     @property
     def is_secure(self) -> bool:
-        """Whether the client has come over TLS."""
         return isinstance(self._socket, TlsSocket)
 
     def wake(self) -> None:
-        """The connection has something to send, to resume or to close."""
+        """Schedule a flush: the connection has to send, to resume or to close."""
         if not self._marked:
             self._marked = True
             self._poller.mark(self)
 
     def unread_bytes(self) -> int:
-        """Bytes of the client that have come and were not read."""
+        """Return how many of the client's bytes wait in the kernel."""
         count = array("i", [0])
         fcntl.ioctl(self._socket.fileno(), termios.FIONREAD, count)  # type: ignore[attr-defined,unused-ignore]
         return count[0]
 
     def ready(self, events: int) -> None:
-        """The socket can be read or written, or is broken."""
         if events & (READ | BROKEN) and not self.connection.paused:
             share_bytes = self._poller.share_bytes >> (2 if self._is_terse else 0)
             size = self._clients.long_requests.read_size(self.connection, share_bytes)
@@ -101,14 +99,14 @@ class ClientSocket:
         if len(data) > SHORT_BYTES:
             self._is_terse = (connection.received_count - before) * TERSE_BYTES > len(data)
         if connection.outbox_bytes > SEND_BYTES:
-            self.flush()  # at once: others are ready too, and all that would pile up
+            self.flush()  # now, or the replies of all ready clients would pile up
         elif connection.paused:
             self.wake()
 
     def _hear_end(self) -> None:
-        """The client says no more: it has gone, unless it waits for the answer to a word.
+        """Handle the end of the stream. The client has gone, unless it sent a four-letter word.
 
-        `nc -N` and ZooKeeper's own tool end their side behind a four-letter word, and read on.
+        `nc -N` and ZooKeeper's own tool shut down their side after the word, then read the answer.
         """
         if self.connection.protocol.state is ServerState.CLOSED:
             self.connection.pause()
@@ -117,7 +115,7 @@ class ClientSocket:
             self.close()
 
     def flush(self) -> None:
-        """Send the outbox; close if that was asked for; wait for what is needed next."""
+        """Send the outbox, close the socket if that was requested, and update the poller."""
         self._marked = False
         connection = self.connection
         if connection.closed:
@@ -139,7 +137,7 @@ class ClientSocket:
                 self.close()
                 return
         elif connection.outbox_bytes > connection.outbox_bytes_max:
-            self._clients.refusal_log.cut_off(connection, "events pile up that it does not take")
+            self._clients.refusal_log.cut_off(connection, "it does not read its watch events")
             self.close()
             return
         else:
@@ -150,7 +148,7 @@ class ClientSocket:
             self._poller.change(self._socket.fileno(), wanted)
 
     def _count_unsent(self) -> None:
-        """Tell the replica's budget of what has come to lie here."""
+        """Charge the growth of the unsent bytes to the replica's memory budget."""
         connection, before = self.connection, self._counted_bytes
         connection.note_unsent_parts(self._send_buffer.part_count)
         self._counted_bytes = connection.outbox_bytes + connection.unsent_parts * OBJECT_BYTES

@@ -1,9 +1,8 @@
-"""How faults are told: those of coord itself with their place, and each of them once.
+"""Contains internal errors, and logs each once with its place in the code.
 
-Which of them end a replica is decided where they come up. While operations are applied, or messages
-of other replicas are handled, the state is at stake: there nothing is caught. A fault that a single
-connection brings up ends that connection alone. Its client would come with the same request to the
-next replica, and end one after the other.
+An error while applying entries or handling a peer's message puts the state at risk, so nothing
+catches it and the replica ends. An error caused by one connection closes only that connection.
+Otherwise its client would retry the request at the next replica, and end one after the other.
 """
 
 import time
@@ -27,29 +26,27 @@ OWN_FAULTS: Final = (
     TypeError,
     ValueError,
 )
-"""What they come as; what the disk has done wrong comes as other errors."""
+"""The exceptions that bugs raise. Disk errors are not among them."""
 CALLS_TOLD: Final = 12
-"""The innermost calls: they show where it is."""
+"""A log line names this many of the innermost calls."""
 SAID_AGAIN_S: Final = 600.0
-"""A fault that was not seen for so long is said again."""
 REMEMBERED_MAX: Final = 100
-"""Faults that are remembered; when there are more, the oldest may be said twice."""
+"""Beyond this many different lines, the oldest is forgotten and may be logged again."""
 
 
 def described(error: BaseException) -> str:
-    """Say what came up, and where."""
     calls = [
         f"{'/'.join(Path(call.filename).parts[-2:])}:{call.lineno}"
         for call in traceback.extract_tb(error.__traceback__)[-CALLS_TOLD:]
     ]
-    sentence = "a fault of coord itself; please report this line"
+    sentence = "an internal error in coord; please report this line"
     return f"{sentence}: {type(error).__name__}: {error} ({' '.join(reversed(calls))})"
 
 
 class Containment:
-    """A context for one answer to an operator: a fault in it is told, and ends nothing else.
+    """A context around one answer to an operator: it logs an exception and swallows it.
 
-    Damage that the answer comes across is passed on: the replica has to mend that, or end.
+    Storage errors pass through, because the replica must repair the damage or end.
     """
 
     def __init__(self, complain: Callable[[str], None]) -> None:
@@ -65,14 +62,14 @@ class Containment:
         return True
 
     def steps(self, steps: Generator[None, None, T], instead: T) -> Generator[None, None, T]:
-        """Do the same for an answer that is made step by step."""
+        """Contain an answer that is built in steps; return `instead` if it fails."""
         with self:
             return (yield from steps)
         return instead
 
 
 class Complaints:
-    """What went wrong with whom: a line for each, however often it goes wrong."""
+    """Logs a recurring warning once, and again only after it was absent for SAID_AGAIN_S."""
 
     def __init__(
         self, warn: Callable[[str], None], clock: Callable[[], float] = time.monotonic
@@ -82,7 +79,6 @@ class Complaints:
         self._seen: dict[str, float] = {}
 
     def say(self, line: str) -> None:
-        """Warn, unless this was said not long ago."""
         now = self._clock()
         last = self._seen.pop(line, None)
         self._seen[line] = now

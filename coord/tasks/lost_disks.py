@@ -1,4 +1,4 @@
-"""Sees to it that a replica remembers which others have lost their disks."""
+"""Records in the data folder which other voters have lost their disks."""
 
 import contextlib
 from pathlib import Path
@@ -12,11 +12,11 @@ LOOK_EVERY_S: Final = 1.0
 
 
 class LostDisks:
-    """What one replica has seen of the others' disks.
+    """A chore that keeps the record up to date.
 
-    It is for whom an operator leaves alone then, by a file that names no other replica. A file that
-    did so before is no such wish: it may be that of the founding, and the ensemble has grown since.
-    So nothing is added while the replica `is_alone` in its file.
+    The record lets an operator continue with this replica alone, by removing the others from its
+    file. A file that named no others before expresses no such wish: the ensemble may have grown
+    since it was written. So nothing is added while the replica `is_alone` in its file.
     """
 
     def __init__(self, replica: Replica, folder: Path, *, is_alone: bool) -> None:
@@ -26,7 +26,7 @@ class LostDisks:
         self._known = lost_disks(folder)
 
     def look(self) -> float:
-        """Write down what has changed; a chore. One whose disk is there again has not lost it."""
+        """Add newly lost disks, and remove those that are back or were replaced."""
         configuration = self._replica.node.configuration
         if configuration is None:
             return LOOK_EVERY_S
@@ -38,7 +38,7 @@ class LostDisks:
         if not self._is_alone:
             found |= {(voter, disk_ids[voter]) for voter in voteless if voter != self._replica.id}
         if found != self._known:
-            with contextlib.suppress(OSError):  # a full disk is no reason to end: at the next look
+            with contextlib.suppress(OSError):  # a full disk: retry at the next look
                 remember_lost_disks(self._folder, found)
                 self._known = found
         return LOOK_EVERY_S

@@ -1,6 +1,6 @@
-"""Notices that a replica's files were deleted, moved, unmounted or replaced while it runs.
+"""Notices when a running replica's files are deleted, moved, unmounted or replaced.
 
-The replica has them open, so it serves on, and hands out backups. They are lost when it ends.
+The replica holds them open, so it still serves clients and backups. The data are lost when it ends.
 """
 
 import os
@@ -15,9 +15,8 @@ from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD
 
 LOOK_EVERY_S: Final = 1.0
-"""Between two looks, each of six calls of `stat`."""
 _MADE_ANEW: Final = frozenset({LOCK, f"{LOG}/{FLUSHED}"})
-"""A start makes these where they are missing."""
+"""A start recreates these files if they are missing."""
 _AMONG_OTHERS: Final = (
     "restart this replica with an empty folder while the others serve. Wait until it votes again"
     " before you restart the next one"
@@ -29,25 +28,24 @@ _ALONE: Final = (
 
 
 class OpenFiles:
-    """The files that one replica has open, compared with what their names lead to."""
+    """Compares the files that a replica has open with the files now found under their names."""
 
     def __init__(
         self, storage: Storage, is_spare: Callable[[], bool], tell: Callable[[Line], None]
     ) -> None:
-        """`is_spare`: whether the other voters can elect a leader, and commit, without this one."""
+        """`is_spare` tells whether the other voters can elect and commit without this replica."""
         self._storage = storage
         self._is_spare = is_spare
         self._tell = tell
         self._known = {name: self._found(name) for name in self._names()}
         self.warning = ""
-        """What is gone, and what to do; empty while all files are in their places."""
 
     def look(self) -> float:
-        """Tell what has changed; a chore."""
+        """Log any change; a chore."""
         found = {name: self._found(name) for name in self._names()}
-        # The tree changes its name, and the log begins to write ahead: those are new files.
+        # New names appear when the tree is replaced, or the write-ahead file is created.
         self._known = {name: self._known.get(name) or now for name, now in found.items()}
-        self._known[IDENTITY] = found[IDENTITY]  # it is not open, and anybody may write it anew
+        self._known[IDENTITY] = found[IDENTITY]  # it is not held open, and may be rewritten
         gone = [name for name, now in found.items() if not now or now != self._known[name]]
         before, self.warning = self.warning, self._explained(gone) if gone else ""
         if self.warning not in (before, ""):
@@ -63,7 +61,7 @@ class OpenFiles:
         return [IDENTITY, LOCK, *(f"{LOG}/{name}" for name in of_log), f"{tree}/{DATA}"]
 
     def _found(self, name: str) -> tuple[int, ...]:
-        """Return which file has this name: no other gets its number while it is open."""
+        """Return a file's device and inode, which no other file gets while this one is open."""
         try:
             found = os.stat(f"{self._storage.folder.path}/{name}")
         except OSError:

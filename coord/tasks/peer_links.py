@@ -17,10 +17,9 @@ LENGTH: Final = Struct(">I")
 FRAME_BYTES_MAX: Final = 64 << 20
 """Several times the largest batch or snapshot chunk."""
 HELLO_BYTES_MAX: Final = 64 << 10
-"""So much of an unfinished frame is kept for who has not said who it is: what may come first is far
-shorter."""
+"""The limit on an unfinished frame before the Hello, which is far shorter."""
 NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
-"""A replica of any release that reads this closes the connection, and says nothing."""
+"""A replica of any release closes the connection without a reply when it reads this."""
 
 
 class PeerSocket:
@@ -37,15 +36,12 @@ class PeerSocket:
         refused: Callable[[Link, PeerMessageError], None],
         lost: Callable[[Link], None],
     ) -> None:
-        """`received` takes each frame, or raises what `refused` is told then.
-
-        `lost` is told when the socket is gone.
-        """
+        """`received` takes each frame, and `refused` its errors. `lost` is called at the end."""
         self.address = address
         self.link: Link
         self.closed = trio.Event()
-        self.vouches_for: Callable[[int], bool] = _for_anybody
-        """Part of `LinkTransport`: where certificates are shown, whose it may be."""
+        self.vouches_for: Callable[[int], bool] = lambda _peer: True
+        """Whether the link's certificate, if one is required, fits a replica id."""
         self._poller = poller
         self._socket = sock
         self._received = received
@@ -56,21 +52,18 @@ class PeerSocket:
         self._marked = False
         self._closing = False
         self._is_closed = False
-        """As `closed`, which is slower to ask."""
+        """Mirrors `closed`, which is slower to read."""
         self._events = READ
 
     def start(self, link: Link) -> None:
-        """The link exists: bytes may come now."""
         self.link = link
         self._poller.add(self._socket.fileno(), self, READ)
 
     @property
     def unsent_bytes(self) -> int:
-        """What the socket did not take yet."""
         return self._send_buffer.unsent_bytes
 
     def send(self, frame: bytes) -> None:
-        """Queue one frame."""
         if self._closing or self._is_closed:
             return
         self._send_buffer.put(LENGTH.pack(len(frame)))
@@ -78,12 +71,11 @@ class PeerSocket:
         self._mark()
 
     def close(self) -> None:
-        """Close after what is queued is sent, as far as that goes at once."""
+        """Close at the next flush, after sending as much as the socket takes at once."""
         self._closing = True
         self._mark()
 
     def ready(self, events: int) -> None:
-        """The socket can be read or written, or is broken."""
         if events & (READ | BROKEN):
             data = receive(self._socket)
             if data is None:
@@ -115,7 +107,6 @@ class PeerSocket:
             self.link.is_arriving = True
 
     def flush(self) -> None:
-        """Send what is queued."""
         self._marked = False
         if self._is_closed:
             return
@@ -144,11 +135,7 @@ class PeerSocket:
             self._socket.close()
             self.closed.set()
             self._lost(self.link)
-            # Its memory is free at once, and not when the collector finds the circle.
+            # Free the memory now, not when the garbage collector finds the cycle.
             self._frames.drop()
             self._send_buffer.drop()
             del self.link
-
-
-def _for_anybody(_peer: int) -> bool:
-    return True

@@ -1,8 +1,7 @@
-"""All sockets of a replica behind one epoll, so that one wake-up serves all that is ready.
+"""Puts all sockets of a replica behind one epoll, so that one wake-up serves all ready ones.
 
-A Trio task for each connection costs about four times the CPU of this for small requests. This is
-synchronous: the replica's task waits until the epoll is readable, then lets the poller serve.
-On systems without epoll `readiness` has something in its stead.
+For small requests, a Trio task per connection costs about four times the processor time. The poller
+is synchronous: the replica's task waits until the epoll is readable, then calls `serve`.
 """
 
 import socket
@@ -13,47 +12,41 @@ from coord.tasks.readiness import READ, open_readiness, until_ready
 from coord.tasks.tls import Stream, TlsSocket
 
 EVENTS_MAX: Final = 512
-"""Handled in one poll; the rest is ready again in the next."""
+"""Events handled in one poll. The next poll reports the rest."""
 
 
 class Handler(Protocol):
-    """Something with a file descriptor in the poller."""
+    """The owner of a descriptor in the poller."""
 
     def ready(self, events: int) -> None:
-        """The descriptor is ready: a set of the bits of `readiness`."""
+        """Handle the events, a set of the bits READ, WRITE and BROKEN."""
 
     def flush(self) -> None:
-        """Send what has been put out since the last flush."""
+        """Send the pending output. Called once after each `Poller.mark`."""
 
     def close(self) -> None:
-        """Let go of the descriptor, at the next flush at the latest."""
+        """Release the descriptor, at the next flush at the latest."""
 
 
 class Poller:
-    """One epoll and the handlers behind its descriptors."""
-
     def __init__(self) -> None:
         self._readiness = open_readiness()
         self._handlers: dict[int, Handler] = {}
         self._dirty: list[Handler] = []
         self.share_bytes = RECEIVE_BYTES
-        """What each client that is ready now may be read for: a round takes no longer for many."""
+        """How much each ready client may be read, so that many clients make a round no longer."""
 
     def fileno(self) -> int:
-        """Descriptor that is readable when any handler is ready; -1: the system has none."""
         return self._readiness.fileno()
 
     def until_ready(self) -> Awaitable[None]:
-        """Let other tasks run until a handler is ready."""
         return until_ready(self._readiness)
 
     def add(self, descriptor: int, handler: Handler, events: int = READ) -> None:
-        """Watch a descriptor."""
         self._readiness.register(descriptor, events)
         self._handlers[descriptor] = handler
 
     def change(self, descriptor: int, events: int) -> None:
-        """Wait for something else from now on."""
         self._readiness.modify(descriptor, events)
 
     def remove(self, descriptor: int) -> None:
@@ -62,15 +55,14 @@ class Poller:
             self._readiness.unregister(descriptor)
 
     def mark(self, handler: Handler) -> None:
-        """The handler has output; `flush_all` will call it once for each mark."""
+        """Have the next `flush_all` flush this handler."""
         self._dirty.append(handler)
 
     def wait(self, seconds: float) -> list[tuple[int, int]]:
-        """Wait in the kernel until something is ready; return it for `serve`."""
+        """Block until something is ready, and return it for `serve`."""
         return self._readiness.poll(seconds, EVENTS_MAX)
 
     def serve(self, ready: list[tuple[int, int]]) -> None:
-        """Let the handlers of what is ready do their part."""
         handlers = self._handlers
         if ready:
             self.share_bytes = RECEIVE_BYTES // len(ready)
@@ -80,42 +72,37 @@ class Poller:
                 handler.ready(events)
 
     def flush_all(self) -> None:
-        """Send everything that was put out."""
         while self._dirty:
             dirty, self._dirty = self._dirty, []
             for handler in dirty:
                 handler.flush()
 
     def close_sockets(self, kept: tuple[Handler, ...]) -> None:
-        """Close every descriptor but those of some handlers."""
         for handler in list(self._handlers.values()):
             if handler not in kept:
                 handler.close()
         self.flush_all()
 
     def close(self) -> None:
-        """Give the epoll back; no handler is left."""
         self._readiness.close()
 
 
 SHORT_BYTES: Final = 479
-"""Asked of a socket first: a request or a few, and no more than Python has small blocks for."""
+"""The size of the first read: a few requests, and still one of Python's small allocations."""
 RECEIVE_BYTES: Final = 256 << 10
-"""Asked of it then: whole pipelines of requests, small against any budget."""
+"""The size of the second read: whole pipelines of requests, yet small against any budget."""
 SEND_BYTES: Final = 64 << 10
-"""Parts are joined until they are as long: to copy them costs less than to send them apart."""
+"""Parts are joined up to this size, because copying costs less than separate sends."""
 LENGTH_BYTES: Final = 4
-"""Each frame begins with its length."""
-
 _buffer: Final = bytearray(RECEIVE_BYTES)
 _view: Final = memoryview(_buffer)
 
 
 def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
-    """What has come; b"" at the end of the stream, or when it is broken; None: nothing yet.
+    """Read about `size` bytes at most; b"" if the stream has ended or broken, None if it is empty.
 
-    For much at once `socket.recv` maps fresh memory in each call: that is copied out of one buffer.
-    It reads about `size` bytes at most; over TLS, all that one portion of records holds.
+    Large reads go through one buffer, because `socket.recv` would map fresh memory for each. Over
+    TLS, `size` is ignored and one portion of records is returned.
     """
     begun = b""
     try:
@@ -129,12 +116,12 @@ def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
     except BlockingIOError:
         return begun or None
     except OSError:
-        return begun  # if that is something, the next call tells the rest
+        return begun  # if it has bytes, the next call reports the end
     return begun + _view[:size]
 
 
 class SendBuffer:
-    """What a socket has not taken yet."""
+    """The bytes that a socket has not taken yet."""
 
     __slots__ = ("_offset", "_parts", "_socket", "unsent_bytes")
 
@@ -142,27 +129,25 @@ class SendBuffer:
         self._socket = sock
         self._parts: list[bytes] = []
         self._offset = 0
-        """How much of the first part is gone."""
+        """The bytes of the first part that are sent."""
         self.unsent_bytes = 0
 
     @property
     def part_count(self) -> int:
-        """In how many objects the unsent bytes are."""
         return len(self._parts)
 
     def put(self, data: bytes) -> None:
-        """Add bytes at the end."""
         self._parts.append(data)
         self.unsent_bytes += len(data)
 
     def send_all(self, parts: list[bytes], unsent_bytes: int) -> bool:
-        """Add bytes at the end and `send`; with them, so many are unsent."""
+        """Append the parts and `send`. The caller has counted the new total, `unsent_bytes`."""
         self.unsent_bytes = unsent_bytes
         self._parts += parts
         return self.send()
 
     def send(self) -> bool:
-        """Give the socket what it takes; whether everything is gone. Raises OSError."""
+        """Send what the socket takes, and return whether nothing is left. Raises OSError."""
         while self._parts:
             data = self._next_part()
             offset = self._offset
@@ -179,7 +164,7 @@ class SendBuffer:
         return True
 
     def _next_part(self) -> bytes:
-        """Return the first part, after what follows was joined to it if it is short."""
+        """Return the first part. A short one is first joined with those behind it."""
         parts = self._parts
         if self._offset:
             return parts[0]
@@ -192,19 +177,17 @@ class SendBuffer:
         return parts[0]
 
     def drop(self) -> None:
-        """Forget it all: the socket is closed."""
         self._parts.clear()
         self.unsent_bytes = 0
 
 
 class TlsSendBuffer(SendBuffer):
-    """What is to be sent over TLS.
+    """A send buffer that encrypts one portion at a time, once the kernel has the previous one.
 
-    One portion is encrypted at a time, when the one before is with the kernel: the rest stays
-    countable in `unsent_bytes`, and the buffers of TLS, which never shrink, stay small.
+    So `unsent_bytes` counts the rest, and the TLS buffers, which never shrink, stay small.
 
-    Each frame has records of its own. kazoo reads one frame, then waits for the socket, which knows
-    nothing of what else the same record held: a second reply would lie there until the next ping.
+    Each frame gets its own TLS records. kazoo reads one frame and then waits for the socket, so it
+    would not see a second reply in the same record until the next ping.
     """
 
     __slots__ = ("_encrypted_bytes", "_frame_rest", "_tls")
@@ -213,12 +196,11 @@ class TlsSendBuffer(SendBuffer):
         super().__init__(tls.socket)
         self._tls = tls
         self._encrypted_bytes = 0
-        """Of `unsent_bytes`, those that are encrypted, but not with the kernel yet."""
+        """The part of `unsent_bytes` that is encrypted already."""
         self._frame_rest = 0
-        """Bytes of a frame that was begun, and are not encrypted."""
+        """The bytes of the current frame that are not encrypted yet."""
 
     def send(self) -> bool:
-        """Give the socket what it takes; whether everything is gone. Raises OSError."""
         while self._tls.push():
             self.unsent_bytes -= self._encrypted_bytes
             self._encrypted_bytes = 0
@@ -248,5 +230,4 @@ class TlsSendBuffer(SendBuffer):
 
 
 def send_buffer_of(stream: Stream) -> SendBuffer:
-    """Return what sends over a connected stream."""
     return TlsSendBuffer(stream) if isinstance(stream, TlsSocket) else SendBuffer(stream)

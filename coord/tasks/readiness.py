@@ -1,6 +1,6 @@
-"""How the kernel is asked which descriptors are ready: epoll, else kqueue, poll or select.
+"""Asks the kernel which descriptors are ready: by epoll, or else kqueue, poll or select.
 
-The choice goes by what Python has, not by the system's name. Only epoll has to be fast.
+The choice depends on what Python offers, not on the system's name. Only epoll has to be fast.
 """
 
 import math
@@ -17,11 +17,11 @@ from coord import unix
 READ: Final = 0x01
 WRITE: Final = 0x04
 BROKEN: Final = 0x08 | 0x10
-"""The bits are epoll's. Elsewhere a broken socket is ready for whatever it is watched for."""
+"""These are epoll's bits. Elsewhere, a broken socket is ready for whatever it is watched for."""
 TURN_S: Final = 0.005
-"""How long a wait may keep Trio's thread when nothing tells that Trio has work."""
+"""How long a wait may block Trio's thread if it cannot see whether Trio has work."""
 _ALL: Final = 1 << 30
-"""A look that serves nobody must not cost any descriptor its turn."""
+"""No limit on events: a poll that serves nobody must not cost a descriptor its turn."""
 
 
 class Readiness(Protocol):
@@ -30,24 +30,18 @@ class Readiness(Protocol):
     def fileno(self) -> int:
         """Return a descriptor that is readable while any is ready; -1: there is none."""
 
-    def register(self, descriptor: int, events: int, /) -> None:
-        """Watch a descriptor."""
+    def register(self, descriptor: int, events: int, /) -> None: ...
 
-    def modify(self, descriptor: int, events: int, /) -> None:
-        """Watch it for other events."""
+    def modify(self, descriptor: int, events: int, /) -> None: ...
 
-    def unregister(self, descriptor: int, /) -> None:
-        """Forget it."""
+    def unregister(self, descriptor: int, /) -> None: ...
 
-    def poll(self, seconds: float, most: int, /) -> list[tuple[int, int]]:
-        """Wait so long at most; return the descriptors that are ready, with their events."""
+    def poll(self, seconds: float, most: int, /) -> list[tuple[int, int]]: ...
 
-    def close(self) -> None:
-        """Give back what the kernel keeps."""
+    def close(self) -> None: ...
 
 
 def open_readiness() -> Readiness:
-    """Return the best that the system has."""
     if hasattr(select, "epoll"):
         epoll: Readiness = select.epoll()
         return epoll
@@ -64,36 +58,32 @@ class SelectorReadiness:
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self._selector = selector
         self._last = -1
-        """The descriptor after which the last poll that found too many has stopped."""
+        """The last descriptor of the previous poll that found too many."""
 
     def fileno(self) -> int:
-        """Return the kqueue's descriptor; poll and select have none."""
         try:
             return int(self._selector.fileno())  # type: ignore[attr-defined]
         except AttributeError:
             return -1
 
     def register(self, descriptor: int, events: int) -> None:
-        """Watch a descriptor; a selector refuses one that is watched for nothing."""
         wanted = selectors.EVENT_READ if events & READ else 0
         wanted |= selectors.EVENT_WRITE if events & WRITE else 0
         if wanted:
             self._selector.register(descriptor, wanted)
 
     def modify(self, descriptor: int, events: int) -> None:
-        """Watch it for other events."""
         self.unregister(descriptor)
         self.register(descriptor, events)
 
     def unregister(self, descriptor: int) -> None:
-        """Forget it."""
         if descriptor in self._selector.get_map():
             self._selector.unregister(descriptor)
 
     def poll(self, seconds: float, most: int) -> list[tuple[int, int]]:
-        """Return what is ready. Too many take turns: a round's memory grows with their number."""
+        """Return the ready descriptors. If there are too many, they take turns to bound memory."""
         ready: dict[int, int] = {}
-        for key, found in self._selector.select(seconds):  # kqueue tells each direction apart
+        for key, found in self._selector.select(seconds):  # kqueue reports each direction apart
             events = READ if found & selectors.EVENT_READ else 0
             events |= WRITE if found & selectors.EVENT_WRITE else 0
             ready[key.fd] = ready.get(key.fd, 0) | events
@@ -104,7 +94,6 @@ class SelectorReadiness:
         return [(descriptor, ready[descriptor]) for descriptor in taken]
 
     def close(self) -> None:
-        """Give back what the kernel keeps."""
         self._selector.close()
 
 
@@ -119,7 +108,7 @@ async def until_ready(readiness: Readiness) -> None:
 
 
 def _wait_in_trios_stead(readiness: Readiness) -> bool:
-    """Wait until Trio has work, or until a descriptor is ready; return whether one is."""
+    """Block until Trio has work or a descriptor is ready. Return whether one is ready."""
     free_s = seconds_free()
     trios = descriptor_of_trio()
     if trios is None:
@@ -131,11 +120,34 @@ def _wait_in_trios_stead(readiness: Readiness) -> bool:
         readiness.unregister(trios)
 
 
-def seconds_free() -> float:
-    """Return for how long no other task needs Trio's thread, unless something comes from outside.
+class Doze:
+    """Lets an idle replica wait in the kernel while no other Trio task needs the thread.
 
-    Trio's statistics leave out the tasks that have yet to run in the present turn, and cost a fifth
-    of an idle replica's time. They serve only if a release of Trio changes its scheduler.
+    After a pause the processor's caches are cold, and one turn of Trio's scheduler costs 0.25 ms:
+    more than a heartbeat or a ping. Create this object in the task that waits.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self._trios = descriptor_of_trio() if hasattr(select, "epoll") else None
+        self._both: Any = None
+        if self._trios is not None and hasattr(select, "poll"):
+            self._both = select.poll()
+            self._both.register(descriptor, READ)
+            self._both.register(self._trios, READ)
+
+    def wait(self, wait_ms: int) -> bool:
+        """Wait for the descriptor, at most `wait_ms`. Return False as soon as Trio has work."""
+        if self._both is None or not (free_ms := seconds_free() * 1000):
+            return False
+        ready = self._both.poll(math.ceil(min(wait_ms, free_ms)))
+        return self._trios not in dict(ready) if ready else wait_ms < free_ms
+
+
+def seconds_free() -> float:
+    """Return how long no other task needs Trio's thread, unless an outside event arrives.
+
+    Trio's public statistics miss the tasks still to run in this turn, and cost a fifth of an idle
+    replica's time. They are only the fallback for a Trio whose scheduler has changed.
     """
     try:
         current: Any = trio.lowlevel.current_task()
@@ -152,9 +164,9 @@ def seconds_free() -> float:
 
 
 def descriptor_of_trio() -> int | None:
-    """Return what is readable when a socket, a signal or a thread has something for a task.
+    """Return the descriptor that is readable when a socket, signal or thread wakes a Trio task.
 
-    Trio has no public name for it. If a release moves it, replicas only wait less cheaply.
+    Trio has no public name for it. If a release moves it, waiting only becomes more costly.
     """
     try:
         return int(trio.lowlevel.current_task()._runner.io_manager._epoll.fileno())  # type: ignore[attr-defined,unused-ignore]  # noqa: SLF001
@@ -163,14 +175,11 @@ def descriptor_of_trio() -> int | None:
 
 
 RING: Final = (1).to_bytes(8, sys.byteorder)
-"""An eventfd takes eight bytes at a time, and adds them up as numbers."""
+"""An eventfd takes eight bytes at a time."""
 
 
 def open_bell() -> tuple[int, int]:
-    """Return a descriptor, and one that makes it readable when a thread writes `RING` to it.
-
-    Both are the same eventfd, or the ends of a pipe.
-    """
+    """Return two descriptors. Writing `RING` to the second makes the first readable."""
     bell, button = [os.eventfd(0)] * 2 if hasattr(os, "eventfd") else os.pipe()
     unix.set_blocking(bell, False)
     return bell, button

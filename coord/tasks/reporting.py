@@ -1,4 +1,4 @@
-"""Reports how one replica is doing while it lasts: to its log, and to its service manager."""
+"""Reports a running replica's condition to its log and its service manager."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -13,30 +13,28 @@ from coord.drift import drift
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
 from coord.tasks.chores import IDLE_TIMES
-from coord.tasks.faults import OWN_FAULTS, described
+from coord.tasks.faults import OWN_FAULTS, Complaints, described
 from coord.tasks.service_manager import ServiceManager
 from coord.wire.address import certified_name
 
 LOOK_EVERY_S: Final = 0.25
-"""Between two looks; one costs about 0.1 ms."""
-DIFFERS: Final = "the configuration file differs from what rules in the ensemble"
+"""One look costs about 0.1 ms."""
+DIFFERS: Final = "the configuration file differs from the ensemble's configuration"
 CERTIFICATES_EVERY_S: Final = 60.0
-"""Between two looks at the certificates: some 30 ms in a thread, as they are tried."""
+"""One check of the certificates takes about 30 ms in a thread."""
 CHANGES_EVERY_S: Final = 1.0
-"""Between two looks whether their files have changed."""
-KEPT: Final = "the certificates from before stay in use: "
+KEPT: Final = "the previous certificates stay in use: "
 DRIFT_MS: Final = 5000
-"""After so long of serving the configuration file is compared: replicas that have moved have told
-the others by then."""
+"""The file is compared after this long of serving. Moved replicas have announced themselves by
+then."""
 
 LASTING_S: Final = 10.0
-"""What is over within this time is no news."""
 CLOCKS_APART_MS: Final = 5000
-"""Hosts have their clocks set within a second of each other."""
+"""Hosts normally keep their clocks within a second of each other."""
 
 
 class LastingTrouble:
-    """Something that is told when it has lasted, and again when it is over."""
+    """A condition that is logged once it has lasted LASTING_S, and again when it ends."""
 
     def __init__(self, text: str, relief: str) -> None:
         self.text = text
@@ -45,7 +43,7 @@ class LastingTrouble:
         self.is_there = False
 
     def look(self, *, is_seen: bool, now: float) -> Iterator[Line]:
-        """Take a look at it; `now` in seconds that this process has run."""
+        """`now` counts only the seconds in which this process ran."""
         self._lasted_s += now - (self._looked or now)
         self._lasted_s *= is_seen
         self._looked = now
@@ -57,44 +55,41 @@ class LastingTrouble:
 
 
 class FileComparison:
-    """What the configuration file says, and something else rules in the ensemble.
+    """The differences between the configuration file and the ensemble's configuration.
 
-    They are compared when this replica has come to serve, and no more. From then on what rules is
-    changed by those who know, and a replica that joins asked for the rest. But a difference may
-    end: who is started at another address tells the others so.
+    They are found once, when this replica begins to serve. Later changes of the ensemble are
+    deliberate, and a joining replica took its members from the ensemble. A difference can still
+    disappear: a replica that starts at a new address announces it.
     """
 
     def __init__(self, config: Config, replica: Replica) -> None:
         self._config = config
         self._replica = replica
         self._serves_since_ms = 0
-        """0: before the first look."""
         self._compared: Configuration | None = None
-        """What ruled when the file was compared last."""
+        """The ensemble's configuration at the last comparison."""
         self._differences: tuple[str, ...] = ()
 
     @property
     def warning(self) -> str:
-        """The differences that are left; empty when there is none."""
         return f"{DIFFERS}: {'; '.join(self._differences)}" if self._differences else ""
 
     def look(self) -> Iterator[Line]:
-        """Compare them if that is due; the first time tells of differences."""
-        ruling, now_ms = self._replica.node.configuration, self._replica.now_ms
+        in_force, now_ms = self._replica.node.configuration, self._replica.now_ms
         if not self._serves_since_ms or not self._replica.serves:
             self._serves_since_ms = now_ms
-        is_due = now_ms - self._serves_since_ms >= DRIFT_MS and ruling is not self._compared
-        if self._config.join or ruling is None or not is_due:
+        is_due = now_ms - self._serves_since_ms >= DRIFT_MS and in_force is not self._compared
+        if self._config.join or in_force is None or not is_due:
             return
-        found, is_first = drift(self._config, ruling), self._compared is None
-        self._compared = ruling
+        found, is_first = drift(self._config, in_force), self._compared is None
+        self._compared = in_force
         self._differences = tuple(each for each in found if is_first or each in self._differences)
         if is_first and found:
             yield Line(Level.WARNING, self.warning)
 
 
 class Reporter:
-    """Looks at a replica, and passes on what has changed."""
+    """Logs changes in the ensemble, the file, the certificates, the disk and the clock."""
 
     def __init__(
         self,
@@ -104,13 +99,13 @@ class Reporter:
         tell: Callable[[Line], None],
         is_writing: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`is_writing`: whether the disk is at a write of the log."""
+        """`is_writing` tells whether a log write is in flight."""
         self._replica = replica
         self._is_writing = is_writing
         self._log_syncs = 0
         self._disk = LastingTrouble(
-            "the disk hangs: a write of the log does not come to its end; nothing is stored here,"
-            " so this replica is no help when another one fails",
+            "the disk hangs: a log write does not finish. This replica stores nothing, so it"
+            " cannot stand in when another one fails",
             "the disk writes again",
         )
         self._clock = LastingTrouble(
@@ -122,28 +117,25 @@ class Reporter:
         self._tell = tell
         self._event_log = EventLog(replica)
         self._is_over = False
-        self._fault = ""
+        self._complaints = Complaints(lambda text: tell(Line(Level.WARNING, text)))
         self._file = FileComparison(config, replica)
         self._certificate_warning = ""
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        """What holds until somebody has mended the file, the certificates, the disk, the clock."""
         lasting = (each.text for each in (self._disk, self._clock) if each.is_there)
         return tuple(filter(None, (self._file.warning, self._certificate_warning, *lasting)))
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether nothing is stored here, though the replica answers."""
         return self._disk.is_there
 
     def look(self) -> None:
-        """Look once."""
         for line in (*self._event_log.look(), *self._file.look(), *self._host()):
             self._tell(line)
 
     def _host(self) -> Iterator[Line]:
-        """Look at what only the replica itself can notice: others hear it as always."""
+        """Check the disk and the clock. Other replicas cannot notice trouble with them."""
         now, before = time.monotonic() - self._replica.paused_ms / 1000, self._log_syncs
         self._log_syncs = self._replica.measurements.log_syncs.count
         is_stuck = self._is_writing() and self._log_syncs == before
@@ -154,19 +146,19 @@ class Reporter:
         yield from self._clock.look(is_seen=is_wrong, now=now)
 
     def end(self, text: str) -> None:
-        """Tell that the replica ends. That others leave it, or it them, is no news from now on."""
+        """Log that the replica is ending, and log no changes from now on."""
         self._is_over = True
         self._service_manager.ending()
         self._tell(Line(Level.INFO, text))
 
     def report(self) -> float:
-        """Look, and tell the service manager, until the end begins; a chore."""
+        """Log the changes and notify the service manager; a chore."""
         if not self._is_over:
             try:
                 self.look()
-            except OWN_FAULTS as error:  # a replica goes on without its story
-                self._say_once(described(error))
-            self._service_manager.look(  # who hears no sign of life would end it
+            except OWN_FAULTS as error:  # a bug in logging must not end the replica
+                self._complaints.say(f"the log is not complete: {described(error)}")
+            self._service_manager.look(  # its watchdog would end a silent replica
                 serves=self._replica.serves,
                 status=self._event_log.summary,
                 now=time.monotonic(),
@@ -174,7 +166,7 @@ class Reporter:
         return min(LOOK_EVERY_S, self._service_manager.beat_s / IDLE_TIMES or LOOK_EVERY_S)
 
     async def keep_looking_at_certificates(self) -> None:
-        """Say what is wrong with them, or will be soon; at once when they have changed."""
+        """Warn of present or coming trouble with the certificates, and log their changes."""
         files = self._config.tls
         if files is None:
             return
@@ -202,18 +194,13 @@ class Reporter:
             credentials.trouble, files, time.time(), host, abandon_on_cancel=True
         )
 
-    def _say_once(self, fault: str) -> None:
-        if fault != self._fault:
-            self._fault = fault
-            self._tell(Line(Level.WARNING, f"the log is not complete: {fault}"))
-
 
 async def _changed(
     files: credentials.CredentialFiles, known: list[tuple[int, ...]]
 ) -> list[tuple[int, ...]]:
-    """Return their stamps once they have changed, or after a while.
+    """Return the files' stamps once they have changed, or after CERTIFICATES_EVERY_S.
 
-    Those that are replaced one after the other have changed when the last one has.
+    The stamps must be stable for one look, because the files are replaced one after the other.
     """
     seen = known
     with trio.move_on_after(CERTIFICATES_EVERY_S):

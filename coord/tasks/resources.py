@@ -1,8 +1,4 @@
-"""Looks at what the machine gives: room on the disk, again and again, memory, time, descriptors.
-
-`coord.replica.disk_reserve` draws conclusions about the disk. It takes some hundred megabytes a
-second at the most, and the reserve is larger than that.
-"""
+"""Measures the machine's resources: disk space, memory, processor time and descriptors."""
 
 import contextlib
 import ctypes
@@ -20,18 +16,16 @@ from coord.replica.measurements import DiskUse, ProcessStats
 from coord.storage.environment import LOG, volume_bytes
 
 DISK_EVERY_S: Final = 0.05
-"""Between two looks, where the disk may be full before long."""
+"""A disk takes a few hundred megabytes a second at most, and the reserve is larger than that."""
 ROOMY_EVERY_S: Final = 1.0
-"""The same where more is free than anybody writes meanwhile."""
 ROOMY_BYTES: Final = 8 << 30
 
 
 class DiskSpace:
-    """The disk of one replica, or both, where its log has a volume of its own.
+    """A chore that reports the free space of the data and log volumes to `DiskReserve`.
 
-    `tree_bytes` gives the last two fields of a `Space`; `file_space` how long the tree's file may
-    become, and what is left of that, where the machine sets a limit below that of the volume;
-    `log_bytes` the pages of the log's file that hold nothing.
+    `tree_bytes` returns the last two fields of a `Space`. `file_space` returns the machine's limit
+    on the tree's file, and what is left of it. `log_bytes` returns the log's reusable bytes.
     """
 
     def __init__(
@@ -50,8 +44,7 @@ class DiskSpace:
         self._room = room
 
     def look(self) -> float:
-        """Look once; a chore."""
-        with contextlib.suppress(OSError):  # a disk that cannot be asked says no more than before
+        with contextlib.suppress(OSError):  # the previous figures stay
             total_bytes, free_bytes = volume_bytes(self._path)
             file_bytes_max, file_bytes_left = self._file_space()
             total_bytes = min(total_bytes, file_bytes_max)
@@ -66,12 +59,10 @@ class DiskSpace:
 
 
 def next_look_s(space: Space) -> float:
-    """After how long to look again."""
     return ROOMY_EVERY_S if space.free_bytes > ROOMY_BYTES else DISK_EVERY_S
 
 
 def _has_own_volume(folder: Path) -> bool:
-    """Whether a folder lies on another volume than the one that it stands in."""
     try:
         return folder.stat().st_dev != folder.parent.stat().st_dev
     except OSError:
@@ -79,11 +70,11 @@ def _has_own_volume(folder: Path) -> bool:
 
 
 MEMORY_EVERY_S: Final = 3.0
-"""Between two looks; one costs some 20 µs."""
+"""One look costs about 20 µs."""
 WORTH_BYTES: Final = 8 << 20
-"""With so much more than at the least, some of it may be free."""
+"""Trimming is tried when the process has grown this much above its smallest size."""
 SHARE: Final = 0.001
-"""Of the time, and no more, goes into it: in a large heap full of holes it takes 50 ms."""
+"""Trimming gets at most this share of the time. In a large fragmented heap it takes 50 ms."""
 
 _STATM: Final = Path("/proc/self/statm")
 _PAGE_BYTES: Final = mmap.PAGESIZE
@@ -91,22 +82,21 @@ _malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
 def own_bytes() -> int:
-    """Return how much this process takes, but for the pages of files that it has mapped."""
+    """Return the resident memory of this process, without mapped files."""
     _size, resident, shared, *_ = map(int, _STATM.read_text().split())
     return (resident - shared) * _PAGE_BYTES
 
 
 def trim() -> None:
-    """Let glibc give back what it can; other allocators see to that by themselves."""
     if _malloc_trim is not None:
         _malloc_trim(0)
 
 
 class MemoryTrimmer:
-    """Gives memory back to the system that this process has freed.
+    """A chore that returns freed memory to the system.
 
-    glibc keeps what is free below something in use: one small object above a hundred megabytes of
-    replies is enough. `malloc_trim` gives back all whole pages that are free, wherever they lie.
+    glibc keeps free memory that lies below a live object, so one small object can pin a hundred
+    megabytes of replies. `malloc_trim` returns all free pages. Other allocators need no help.
     """
 
     def __init__(
@@ -123,10 +113,9 @@ class MemoryTrimmer:
         self.look()
 
     def look(self) -> float:
-        """Give back what is free, if it may be much; a chore."""
         try:
             taken = self._measure()
-        except OSError:  # there is no /proc, or no descriptor is left to ask with
+        except OSError:  # no /proc, or no descriptor is left
             return MEMORY_EVERY_S
         self._least_bytes = min(self._least_bytes, taken)
         begun = self._clock()
@@ -138,9 +127,9 @@ class MemoryTrimmer:
 
 
 def take_descriptors() -> None:
-    """Let this process open as many as it may: clients take them, and the usual limit is 1024."""
+    """Raise the limit on open files as far as allowed. The usual 1024 is too few for clients."""
     soft, hard = unix.getrlimit(unix.RLIMIT_NOFILE)
-    # macOS has no hard limit as a rule, but refuses more than kern.maxfilesperproc.
+    # macOS usually has no hard limit, but refuses more than kern.maxfilesperproc.
     lesser = (1 << bits for bits in range(20, 8, -1) if 0 <= soft < 1 << bits)
     for wanted in (hard, *lesser):
         with contextlib.suppress(ValueError, OSError):
@@ -149,12 +138,11 @@ def take_descriptors() -> None:
 
 
 OWN_DESCRIPTORS: Final = 64
-"""Clients leave so many to the replica, or a quarter where there are few: for links, for a tree
-that comes, for its admin address."""
+"""Descriptors reserved for links, snapshots and the admin address; at most a quarter of all."""
 
 
 def client_descriptors() -> int:
-    """Return how many may be open when one more client is let in."""
+    """Return the number of open descriptors at which new clients are refused."""
     soft, _ = unix.getrlimit(unix.RLIMIT_NOFILE)
     return sys.maxsize if soft < 0 else soft - min(OWN_DESCRIPTORS, soft // 4)
 
@@ -164,7 +152,7 @@ STARTED_S = time.time()
 
 
 def process_usage() -> ProcessStats:
-    """Look at the process: some 50 µs."""
+    """Measure the process. This takes about 50 µs."""
     used = unix.getrusage(unix.RUSAGE_SELF)
     files_max, _ = unix.getrlimit(unix.RLIMIT_NOFILE)
     return ProcessStats(
@@ -185,15 +173,13 @@ def _resident_bytes(peak: int) -> int:
 
 
 def disk_use(data_dir: Path) -> DiskUse:
-    """Look at the files of a replica: there are few."""
     log = data_dir / LOG
     log_bytes = _bytes_below(log)
-    counted_twice = 0 if log.is_symlink() else log_bytes  # no link is followed on the way down
+    counted_twice = 0 if log.is_symlink() else log_bytes  # os.walk follows no links
     return DiskUse(tree_bytes=_bytes_below(data_dir) - counted_twice, log_bytes=log_bytes)
 
 
 def _bytes_below(folder: Path) -> int:
-    """What all files below take on the disk; one may go meanwhile."""
     taken = 0
     for path, _folders, files in os.walk(folder):
         for name in files:
@@ -204,7 +190,7 @@ def _bytes_below(folder: Path) -> int:
 
 def _open_files() -> int:
     with contextlib.suppress(OSError):
-        # Newer kernels of Linux tell their number so; it takes long to list thousands.
+        # Newer Linux kernels report the count as the size. Listing thousands is slow.
         if count := os.stat("/proc/self/fd").st_size:
             return count
     try:

@@ -1,49 +1,55 @@
-"""From an address to sockets: to listen there, or to reach who does.
+"""Listens at addresses, connects to them, and sets the options of TCP connections.
 
 Rules
-
-1. A name is looked up each time, by `coord.names`: what it means may change.
-2. A replica listens at every address of its host that a name means: others may dial any of them.
-3. An address that this host does not have yet is waited for: after a power cut a host may be up
-   before its network is, and the name of a pod that is not ready means none.
+1. A name is resolved at each use, by `coord.names`, because its addresses may change.
+2. A replica listens at every local address of a name, because others may dial any of them.
+3. A replica waits for an address that its host does not have yet. A host may boot before its
+   network is up, and a pod's name has no address until the pod is ready.
 """
 
 import contextlib
 import errno
 import ipaddress
 import socket
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 import trio
 
 from coord import names
+from coord.tasks.tls import Stream, TlsSocket
 from coord.wire.address import Address
 
 BACKLOG: Final = 1024
-"""Connections that may wait to be accepted: a whole fleet that reconnects at once."""
+"""Room for a whole fleet of clients that reconnects at once."""
 ATTEMPT_EVERY_S: Final = 0.2
-"""The kernel waits a second before it sends the first packet of a connection again. A new attempt
-beside it finds out sooner that the network is whole again."""
+"""The kernel waits a second before it repeats a SYN. A parallel attempt notices sooner that the
+network is back."""
 DIAL_TIMEOUT_S: Final = 2.0
-"""An attempt that hangs is given up, the next one may find the replica restarted."""
 LOOK_AGAIN_S: Final = 0.5
-"""Pause before it is seen again whether one can listen at an address."""
 ABSENT: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
-"""Why one cannot listen at an address that this host does not have."""
-WHY: Final = {
+"""The errors of listening at an address that this host does not have."""
+HINTS: Final = {
     errno.EINVAL: 'a link-local address needs its interface, as in "[fe80::1%eth0]:2888"',
     errno.EACCES: "only some users may listen at ports below 1024",
 }
-"""What the system's own words leave open."""
+"""Hints that the system's messages lack."""
+NOT_SENT_BYTES: Final = 128 << 10
+"""Without this limit the kernel queues megabytes on a slow network, and the reply to a ping waits
+behind them until its client gives up."""
+KEEP_ALIVE_S: Final = 1
+"""The idle time before a keep-alive probe, and between probes."""
+_UNNAMED: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
+"""Options that the kernel has, but that a Python built for older kernels does not name."""
 
 
 class ListenError(Exception):
-    """An address cannot be listened at; one sentence that begins with its key."""
+    """Listening has failed. The message begins with the configuration key."""
 
 
 class AbsentError(ListenError):
-    """The address is none of this host's, so far; what to do then follows in `advice`."""
+    """This host does not have the address yet."""
 
     def __init__(self, fault: str, advice: str) -> None:
         super().__init__(f"{fault}. {advice}")
@@ -52,21 +58,20 @@ class AbsentError(ListenError):
 
 
 class UnknownNameError(Exception):
-    """A name means no address, so far; a few words that say why."""
+    """A host name does not resolve."""
 
 
 def listen(key: str, address: Address, port: int | None = None) -> list[socket.socket]:
-    """Return sockets that listen at each place which an address means here; raises ListenError.
+    """Listen at each local IP address of `address`; raises ListenError.
 
-    key: what gives the address in the configuration.
-    port: another one than the address has, as 0 for any that is free.
+    `key` is the address's configuration key. `port` overrides its port; 0 takes any free one.
     """
     where = f"{key}: cannot listen on {address}"
     port = address.port if port is None else port
     try:
         found = _places(names.look_up_blocking(address.host), port)
     except (OSError, UnicodeError) as error:
-        fault = f"{where}: the name is not known ({_words(error)})"
+        fault = f"{where}: the name is not known ({_reason(error)})"
         raise AbsentError(fault, _advice(key, address)) from None
     listeners: list[socket.socket] = []
     for place in found:
@@ -76,7 +81,7 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
             if error.errno not in ABSENT:
                 for listener in listeners:
                     listener.close()
-                raise ListenError(f"{where}: {_words(error)}") from None
+                raise ListenError(f"{where}: {_reason(error)}") from None
     if not listeners and address.is_wildcard and ":" in address.host:
         return listen(key, Address("0.0.0.0", address.port), port)  # a host without IPv6
     if not listeners:
@@ -85,7 +90,7 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
 
 
 async def await_places(places: Mapping[str, Address], warn: Callable[[str], None]) -> None:
-    """Wait until these addresses, by their keys, are this host's (rule 3); say so once."""
+    """Wait until this host has all these addresses (rule 3). Each fault is logged once."""
     for key, place in places.items():
         said = set[str]()
         while fault := await trio.to_thread.run_sync(_absence, key, place, abandon_on_cancel=True):
@@ -96,11 +101,8 @@ async def await_places(places: Mapping[str, Address], warn: Callable[[str], None
 
 
 async def connect(address: Address) -> socket.socket | None:
-    """Return a connected, non-blocking socket; None when nobody answers there.
-
-    Raises UnknownNameError.
-    """
-    for family, place in await _meanings(address):
+    """Return a connected, non-blocking socket; None if nobody answers. Raises UnknownNameError."""
+    for family, place in await _resolve(address):
         connected = await _first_connected(family, place)
         if connected is not None:
             return connected
@@ -108,9 +110,9 @@ async def connect(address: Address) -> socket.socket | None:
 
 
 async def is_hidden(name: Address, others: Iterable[Address]) -> bool:
-    """Whether a name means nothing but this host's loopback here, and others are elsewhere.
+    """Whether a name resolves only to loopback here, while other replicas are on other hosts.
 
-    Debian has a host's own name at 127.0.1.1 in its hosts file.
+    Debian's hosts file puts a host's own name at 127.0.1.1.
     """
     try:
         if not await _is_loopback(name):
@@ -125,26 +127,25 @@ async def is_hidden(name: Address, others: Iterable[Address]) -> bool:
 
 
 async def _is_loopback(address: Address) -> bool:
-    places = [place[0].partition("%")[0] for _, place in await _meanings(address)]
+    places = [place[0].partition("%")[0] for _, place in await _resolve(address)]
     return all(ipaddress.ip_address(host).is_loopback for host in places)
 
 
-async def _meanings(address: Address) -> list[tuple[int, Any]]:
-    """Return families, and addresses as their sockets take them. Raises UnknownNameError."""
+async def _resolve(address: Address) -> list[tuple[int, Any]]:
+    """Return pairs of a family and a socket address. Raises UnknownNameError."""
     try:
         return _places(await names.look_up(address.host), address.port)
     except (OSError, UnicodeError) as error:
-        raise UnknownNameError(f"the name is not known ({_words(error)})") from None
+        raise UnknownNameError(f"the name is not known ({_reason(error)})") from None
 
 
 def _places(ips: Iterable[str], port: int) -> list[tuple[int, Any]]:
-    """The same for IP addresses, which need no resolver."""
     found = (socket.getaddrinfo(ip, port, type=socket.SOCK_STREAM)[0] for ip in ips)
     return [(family, place) for family, _, _, _, place in found]
 
 
 async def _first_connected(family: int, place: Any) -> socket.socket | None:
-    """Connect in several attempts, each begun a little later; the first that is answered counts."""
+    """Start a new attempt every ATTEMPT_EVERY_S. The first that succeeds or fails decides."""
     answers: list[socket.socket | None] = []
 
     async def attempt(scope: trio.CancelScope) -> None:
@@ -179,7 +180,7 @@ def _listener(family: int, place: Any) -> socket.socket:
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:  # whatever the system's default: [::] means IPv4 too
+        if family == socket.AF_INET6:  # [::] includes IPv4, whatever the system's default
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         listener.bind(place)
         listener.listen(BACKLOG)
@@ -191,14 +192,13 @@ def _listener(family: int, place: Any) -> socket.socket:
 
 
 def _absence(key: str, address: Address) -> AbsentError | None:
-    """Why one cannot listen at an address, as far as it is none of this host's."""
     try:
         for listener in listen(key, address, port=0):
             listener.close()
     except AbsentError as error:
         return error
     except ListenError:
-        pass  # another fault, that waiting does not mend
+        pass  # waiting does not help with other faults
     return None
 
 
@@ -212,8 +212,36 @@ def _advice(key: str, address: Address) -> str:
     return f"{anywhere} means every address of this host"
 
 
-def _words(error: OSError | UnicodeError) -> str:
+def _reason(error: OSError | UnicodeError) -> str:
     if isinstance(error, UnicodeError):
         return str(error)
     words = error.strerror or str(error)
-    return f"{words} ({WHY[error.errno]})" if error.errno in WHY else words
+    return f"{words} ({HINTS[error.errno]})" if error.errno in HINTS else words
+
+
+def limit_unsent(stream: Stream) -> None:
+    _set_option(stream, "TCP_NOTSENT_LOWAT", NOT_SENT_BYTES)
+
+
+def limit_silence(stream: Stream, limit_ms: int) -> None:
+    """Have the kernel close a connection whose peer acknowledges or reads nothing for `limit_ms`.
+
+    By default the kernel retries a dead host for 15 minutes with growing pauses, so a host that is
+    back may wait minutes. Without Linux's TCP_USER_TIMEOUT, the limit covers only idle connections.
+    """
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        _set_option(stream, "TCP_USER_TIMEOUT", limit_ms)
+    else:
+        _set_option(stream, "TCP_KEEPCNT", max(1, limit_ms // 1000 // KEEP_ALIVE_S))
+    _set_option(stream, "TCP_KEEPIDLE", KEEP_ALIVE_S)
+    _set_option(stream, "TCP_KEEPALIVE", KEEP_ALIVE_S)  # its name on macOS
+    _set_option(stream, "TCP_KEEPINTVL", KEEP_ALIVE_S)
+    _set_option(stream, "SO_KEEPALIVE", 1, socket.SOL_SOCKET)
+
+
+def _set_option(stream: Stream, option: str, value: int, level: int = socket.IPPROTO_TCP) -> None:
+    """Set an option if the system has it. macOS refuses all options after a reset."""
+    if number := getattr(socket, option, _UNNAMED.get(option)):
+        sock = stream.socket if isinstance(stream, TlsSocket) else stream
+        with contextlib.suppress(OSError):
+            sock.setsockopt(level, number, value)

@@ -1,16 +1,14 @@
-"""TLS between a socket and who uses it: `ssl.SSLObject` over memory, in the loop of all sockets.
+"""TLS for the poller's sockets, with `ssl.SSLObject` over memory buffers.
 
-`TlsSocket` receives like a non-blocking socket, and `coord.tasks.poller` sends over both, so that
-client connections and peer links are the same code with and without TLS.
+`TlsSocket` reads like a non-blocking socket, and `coord.tasks.poller` sends over both kinds. So
+client connections and links use the same code with and without TLS.
 
 Rules
-
-1. While the handshake goes on, one record at a time is taken from the socket. So what follows it is
-   still in the kernel when the connection is given to the poller, and wakes it.
-2. After that, all that was taken is decrypted at once: nothing waits in here without an event.
-3. A handshake costs about a thousand times a small request. Each has a task of its own until it is
-   done; they take turns, and a turn lets the loop of the replica run in between. So a fleet that
-   connects at once delays no heartbeat.
+1. The handshake reads one record at a time. The bytes behind it stay in the kernel, and wake the
+   poller when it takes the connection over.
+2. Afterwards, every read is decrypted completely, so no data wait here without an event.
+3. A handshake costs about a thousand small requests. Each runs in its own task, and they take turns
+   with the replica's loop. So a fleet that connects at once delays no heartbeat.
 """
 
 import contextlib
@@ -25,29 +23,28 @@ from coord.credentials import CredentialError, CredentialFiles, contexts, subjec
 from coord.pem import reason_of
 
 RECEIVE_BYTES: Final = 64 << 10
-"""Taken from a socket at once: with an unfinished record it fits into any buffer for what it is."""
+"""The size of one read. With an unfinished record, its plain text still fits the poller's
+buffer."""
 RECORD_HEADER_BYTES: Final = 5
 RECORD_BYTES_MAX: Final = (16 << 10) + 2048
 """The limit of TLS 1.2; that of 1.3 is lower."""
 RECORD_TYPES: Final = range(20, 25)
 LOOK_AGAIN_S: Final = 1.0
-"""Between two looks at a certificate whose time is still to come."""
-
 _buffer = bytearray(RECEIVE_BYTES)
 _view = memoryview(_buffer)
 
 
 async def await_certificate(files: CredentialFiles, warn: Callable[[str], None]) -> None:
-    """Wait until the time of the replica's certificate has come (rule 4 there); say so once."""
+    """Wait until the replica's certificate is valid (rule 4 of `coord.credentials`); warn once."""
     is_said = False
     while True:
         try:
             contexts(files)
         except CredentialError as error:
             if not error.is_early:
-                return  # who uses them says what is wrong
+                return  # the listeners report other faults
             if not is_said:
-                warn(f"{error}; waiting for its time. If that has come, set this host's clock")
+                warn(f"{error}; waiting until it is valid. If it should be, set this host's clock")
             is_said = True
             await trio.sleep(LOOK_AGAIN_S)
         else:
@@ -55,18 +52,16 @@ async def await_certificate(files: CredentialFiles, warn: Callable[[str], None])
 
 
 class NoTlsError(ConnectionError):
-    """The other side did not say what belongs into a handshake."""
+    """The other side has sent something other than a handshake."""
 
 
 class TlsSocket:
-    """A connected socket, and the TLS that it carries."""
-
     def __init__(
         self, sock: socket.socket, context: ssl.SSLContext, server_hostname: str | None = None
     ) -> None:
-        """`server_hostname` is given where this side has opened the connection."""
+        """The side that dialled passes `server_hostname`."""
         self.fault = ""
-        """Why TLS ended the connection, if it did."""
+        """The TLS error that ended the connection, if any."""
         self.socket = sock
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(
@@ -76,28 +71,26 @@ class TlsSocket:
             server_hostname=server_hostname,
         )
         self._unsent = bytearray()
-        """Encrypted, and not with the kernel yet."""
         self._record = bytearray()
         self._record_bytes = RECORD_HEADER_BYTES
 
     def fileno(self) -> int:
-        """Descriptor of the socket."""
         return self.socket.fileno()
 
     @property
     def certificate(self) -> dict[str, Any]:
-        """What the other side has shown, as `ssl` tells it; empty: nothing."""
+        """The other side's certificate; empty if it has shown none."""
         return self._tls.getpeercert() or {}
 
     @property
     def subjects(self) -> tuple[str, ...]:
-        """What ACLs may call the other side by its certificate; (): it has shown none."""
+        """The names that ACLs may use for the other side's certificate."""
         return subjects_of(self.certificate, self._tls.getpeercert(binary_form=True))
 
     def shake_hands(self) -> bool:
-        """Go on as far as what has come allows; whether the handshake is done.
+        """Advance the handshake as far as the input allows, and return whether it is done.
 
-        Raises OSError; then what is to be told to the other side has been given to the socket.
+        Raises OSError, after sending the alert for the other side.
         """
         while True:
             try:
@@ -114,7 +107,7 @@ class TlsSocket:
                 return True
 
     def _take_record(self) -> bool:
-        """Hand one whole record on; whether it has come (rule 1)."""
+        """Pass one whole record to TLS (rule 1). Return False if it is still incomplete."""
         record = self._record
         while len(record) < self._record_bytes:
             try:
@@ -135,7 +128,6 @@ class TlsSocket:
         return True
 
     def recv_into(self, buffer: bytearray) -> int:
-        """As of a socket: how many bytes have come; 0 at the end. Raises OSError."""
         size = self.socket.recv_into(_buffer)
         if not size:
             return 0
@@ -144,7 +136,7 @@ class TlsSocket:
         if self._outgoing.pending:
             self.push()
         if is_over and size:
-            # The end is told after this; the kernel will report it again.
+            # Return the data now, and make the kernel report the end again.
             with contextlib.suppress(OSError):
                 self.socket.shutdown(socket.SHUT_RD)
         elif not size and not is_over:
@@ -152,7 +144,7 @@ class TlsSocket:
         return size
 
     def _decrypt(self, view: memoryview) -> tuple[int, bool]:
-        """Read all there is (rule 2): how many bytes, and whether nothing comes after them."""
+        """Decrypt all input (rule 2). Return its size, and whether the stream has ended."""
         size = 0
         try:
             while piece := self._read(view[size:]):
@@ -166,17 +158,16 @@ class TlsSocket:
         return size, True
 
     def _read(self, view: memoryview) -> int:
-        # Into a buffer it returns a number, whatever its type says.
+        # With a buffer, `read` returns a count, whatever its type stub says.
         return cast("int", self._tls.read(len(view), view))
 
     def encrypt(self, data: bytes | memoryview) -> None:
-        """Add bytes to what `push` sends. Raises OSError."""
         rest = memoryview(data)
         while rest:
             rest = rest[self._tls.write(rest) :]
 
     def push(self) -> bool:
-        """Give the socket what is encrypted; whether all of it is gone. Raises OSError."""
+        """Send the encrypted bytes, and return whether nothing is left. Raises OSError."""
         if self._outgoing.pending:
             self._unsent += self._outgoing.read()
         while self._unsent:
@@ -188,7 +179,7 @@ class TlsSocket:
         return True
 
     def close(self) -> None:
-        """Say that nothing more comes, as far as that goes at once, and close the socket."""
+        """Send TLS's close_notify without waiting, and close the socket."""
         with contextlib.suppress(OSError):
             self._tls.unwrap()
         with contextlib.suppress(OSError):
@@ -197,19 +188,16 @@ class TlsSocket:
 
 
 Stream = socket.socket | TlsSocket
-"""What a connection runs over."""
-
 
 HANDSHAKE_S: Final = 10.0
-"""Who has not finished by then is cut, as who does not greet."""
 UNDER_WAY_MAX: Final = 500
-"""Of those that others began; who comes then is turned away. One takes some 50 KiB."""
+"""The limit on incoming handshakes. Each takes about 50 KiB."""
 FAREWELL_S: Final = 1.0
-"""So long the other side may take to read why it is refused."""
+"""How long a refused side gets to read the reason."""
 
 
 class HandshakeError(Exception):
-    """The connection is closed; a few words that say why."""
+    """The handshake has failed, and the connection is closed."""
 
 
 class MuteError(HandshakeError):
@@ -217,9 +205,9 @@ class MuteError(HandshakeError):
 
 
 async def speaks_tls(sock: socket.socket) -> bool:
-    """Whether the other side begins a handshake, by its first byte, which stays with the kernel.
+    """Peek at the first byte, and return whether it begins a handshake.
 
-    Raises HandshakeError. Whatever else ends it closes the socket.
+    Raises HandshakeError. Any exception closes the socket.
     """
     with contextlib.ExitStack() as ending:
         ending.enter_context(sock)
@@ -232,7 +220,7 @@ async def speaks_tls(sock: socket.socket) -> bool:
 
 
 class Handshakes:
-    """The handshakes of one replica with clients, or those with other replicas."""
+    """Runs handshakes in turns (rule 3), and limits their number."""
 
     def __init__(self, under_way_max: int = UNDER_WAY_MAX) -> None:
         self._under_way_max = under_way_max
@@ -240,7 +228,6 @@ class Handshakes:
         self._under_way = 0
 
     async def accept(self, sock: socket.socket, context: ssl.SSLContext) -> TlsSocket:
-        """Finish the handshake that the other side begins; raises HandshakeError."""
         if self._under_way >= self._under_way_max:
             sock.close()
             raise HandshakeError("too many handshakes are under way")
@@ -251,7 +238,7 @@ class Handshakes:
             self._under_way -= 1
 
     async def shake_hands(self, tls: TlsSocket, seconds: float = HANDSHAKE_S) -> TlsSocket:
-        """Finish a handshake; raises HandshakeError. Whatever else ends it closes the socket."""
+        """Finish a handshake; raises HandshakeError. Any exception closes the socket."""
         is_done = False
         try:
             with trio.fail_after(seconds):
@@ -285,7 +272,7 @@ async def _wait_for(tls: TlsSocket) -> None:
 
 
 async def _say_farewell(tls: TlsSocket) -> None:
-    """Let the other side read why: a socket closed with bytes unread takes back what was sent."""
+    """Drain the socket so that the alert arrives. Closing with unread bytes would send a reset."""
     with contextlib.suppress(OSError), trio.move_on_after(FAREWELL_S):
         tls.socket.shutdown(socket.SHUT_WR)
         while True:

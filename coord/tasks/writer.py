@@ -1,7 +1,7 @@
-"""An own thread for what waits for the disk.
+"""A thread for jobs that wait for the disk.
 
-Trio's worker threads take their answers through the loop's own queue, which beside a busy loop can
-take over a hundred milliseconds; this one is woken by a queue and answers through the poller.
+Trio's worker threads deliver results through Trio's queue, which can take over 100 ms beside a busy
+loop. This thread delivers them through the poller.
 """
 
 import os
@@ -14,36 +14,32 @@ from typing import Any
 from coord.tasks.poller import Poller
 from coord.tasks.readiness import RING, open_bell
 
+Job = Callable[[], Any]
+Done = Callable[[Any], None]
+
 
 class Writer:
-    """Runs jobs one after the other in a thread of its own.
-
-    At most as many jobs wait as the driver has handed out without an answer; it keeps one out at a
-    time.
-    """
+    """Runs jobs in order. The queue has no bound, so callers limit their own jobs."""
 
     def __init__(self, poller: Poller, name: str) -> None:
         self._poller = poller
-        self._jobs: SimpleQueue[tuple[Callable[[], Any], Callable[[Any], None]] | None] = (
-            SimpleQueue()
-        )
-        self._done: deque[tuple[Callable[[Any], None], Any, BaseException | None]] = deque()
+        self._jobs: SimpleQueue[tuple[Job, Done] | None] = SimpleQueue()
+        self._done: deque[tuple[Done, Any, BaseException | None]] = deque()
         self._bell, self._button = open_bell()
         self.busy = 0
         poller.add(self._bell, self)
         self._runner = Thread(target=self._run, name=name, daemon=True)
         self._runner.start()
 
-    def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+    def submit(self, job: Job, done: Done) -> None:
         """Run `job` in the thread, then `done` with its result in the loop.
 
-        An exception of the job is raised in the loop: a failed write ends the replica.
+        The loop raises the job's exception, so a failed write ends the replica.
         """
         self.busy += 1
         self._jobs.put((job, done))
 
     def ready(self, _events: int) -> None:
-        """Some jobs are done."""
         os.read(self._bell, 256)
         while self._done:
             done, result, error = self._done.popleft()
@@ -53,13 +49,10 @@ class Writer:
             done(result)
 
     def flush(self) -> None:
-        """A writer has no socket."""
+        pass
 
-    def run(self, job: Callable[[], Any]) -> None:
-        """Run `job` in the thread, after what waits there, and wait for it here.
-
-        Only for what happens once in a while: nothing else is served meanwhile.
-        """
+    def run(self, job: Job) -> None:
+        """Run `job` after the waiting jobs. This blocks the loop, so use it rarely."""
         finished = Event()
 
         def notify() -> None:
@@ -72,7 +65,7 @@ class Writer:
         finished.wait()
 
     def close(self) -> None:
-        """End the thread after the job that it is at."""
+        """End the thread after the waiting jobs."""
         self._jobs.put(None)
         self._runner.join()
         self._poller.remove(self._bell)

@@ -204,7 +204,7 @@ class FileStock:
         self._unflushed += 1
         if self._unflushed >= self._world.plan.flush_every:
             self._unflushed = 0
-            self.snapshots._flush_soon()
+            self.snapshots._checkpoint_soon()
 
     def keep(self, handed_out: int) -> None:
         replica = self._life.replica

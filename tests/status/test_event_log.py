@@ -88,15 +88,15 @@ def test_a_leader_that_stands_still_is_told_as_silent(quiet):
     quiet.pause(silent)
     quiet.run(4000)
     assert quiet.news(quiet.leader) == [
-        (WARNING, f"an election begins: replica {silent}, which led, says nothing"),
-        (WARNING, f"replica {silent} is connected, but says nothing"),
+        (WARNING, f"an election begins: replica {silent}, which led, does not answer"),
+        (WARNING, f"replica {silent} is connected, but does not answer"),
         (INFO, "this replica leads (epoch 2)"),
     ]
     quiet.resume()
     quiet.run(1000)
     assert quiet.news(quiet.leader) == [(INFO, f"replica {silent} is connected")]
     assert quiet.news(silent) == [
-        (WARNING, "this replica stood still for 4.0 s: its process, machine or disk did"),
+        (WARNING, "this replica stood still for 4.0 s: its process, machine or disk was paused"),
         (WARNING, "an election begins: others did not hear this replica, which led"),
         (INFO, f"replica {quiet.leader} leads (epoch 2)"),
     ]
@@ -137,7 +137,7 @@ def test_a_quorum_that_is_lost_names_who_would_mend_it_and_is_told_again_when_it
     assert quiet.news(leader) == [
         (INFO, f"replica {second} is connected"),
         (INFO, "this replica leads (epoch 1)"),
-        (INFO, "a quorum is there: writes go on"),
+        (INFO, "a quorum is available: writes go on"),
     ]
 
 
@@ -243,7 +243,7 @@ def test_what_goes_to_and_fro_all_night_fills_no_log_and_leaves_the_truth():
     later = 10 * event_log.LINE_AGAIN_MS
     assert list(topic.see(gone, later)) == []
     (line,) = topic.see(here, later)
-    assert line.text == "here (990 changes before it left out)"
+    assert line.text == "here (990 earlier changes omitted)"
 
 
 def test_a_quorum_that_stays_away_is_told_what_is_left_to_do_once(quiet):

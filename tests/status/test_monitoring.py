@@ -106,7 +106,7 @@ def test_followers_are_counted_as_long_as_they_answer():
 
 
 def test_syncs_that_wait_are_counted():
-    assert [status.pending_syncs for status in moments()][-3:] == [0, 1, 1]
+    assert [status.connections.syncing_count for status in moments()][-3:] == [0, 1, 1]
 
 
 def test_all_that_mntr_told_in_texts_is_told_by_a_word_of_its_own(statuses):

@@ -16,12 +16,13 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogEntry, LogPosition
 from coord.operations import ensemble
 from coord.operations.layout import BODY_AT
+from coord.replica.disk_reserve import DiskReserve
 from coord.state.permissions import SUPER
 from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
 from coord.storage.catch_up import write_checkpoint
 from coord.storage.rehearsal import note_rehearsal
-from coord.tasks.backups import FLUSHED_WITHIN_S, IDLE_S, LiveBackups
+from coord.tasks.backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.log_retention import LOG_KEPT_ENTRIES
 from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
@@ -109,7 +110,7 @@ async def test_it_holds_all_that_was_applied_when_it_was_asked_for(replica, auto
     for is_scrubbing in (True, True, False):  # a large tree takes its time after a start
         replica.server.machine._view.access.backups._checkpointer.is_scrubbing = is_scrubbing
         assert ask(replica, 0) is None
-        await trio.sleep(FLUSHED_WITHIN_S - 1)
+        await trio.sleep(DATA_WITHIN_S - 1)
     with pytest.raises(OperationTimeout):  # the disk hangs
         ask(replica, 0)
     replica.run("create /d x")
@@ -189,7 +190,7 @@ async def test_it_is_known_up_to_when_a_follower_has_stored_all(guarded, autojum
     guarded.run("create /c x")  # which the disk has not taken, so nobody can read it here
     for _ in range(25):
         assert not backups.entries(4).entries
-        await trio.sleep(FLUSHED_WITHIN_S / 24)
+        await trio.sleep(DATA_WITHIN_S / 24)
     assert backups.followed_until_s == 5
     with pytest.raises(OperationTimeout):  # the others have it
         backups.entries(4)
@@ -198,7 +199,8 @@ async def test_it_is_known_up_to_when_a_follower_has_stored_all(guarded, autojum
 async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(guarded):
     guarded.run("auth digest super:test")
     guarded.flush()
-    checkpointer = Checkpointer(guarded.storage, flusher=None)
+    room = DiskReserve()
+    checkpointer = Checkpointer(guarded.storage, None, room=lambda: room)
     grant(guarded.server.machine, backups=LiveBackups(checkpointer))
     begun, written = checkpointer.applied_index, 2 * LOG_KEPT_ENTRIES
 
@@ -211,9 +213,9 @@ async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(gu
     write()
     taken(guarded)
     assert checkpointer.trim_to() == begun
-    checkpointer.room.log.is_filling = True
+    room.log.is_filling = True
     assert checkpointer.trim_to() > begun, "to refuse writes costs more"
-    checkpointer.room.log.is_filling = False
+    room.log.is_filling = False
     write()  # a reader who is not there by now is slower than the writers
     assert checkpointer.trim_to() > begun + written
 

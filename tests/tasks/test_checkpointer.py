@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from coord.consensus.log import LogPosition, position_after
-from coord.replica.disk_reserve import MIB, Space
+from coord.replica.disk_reserve import MIB, DiskReserve, Space
 from coord.storage.catch_up import write_checkpoint
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
@@ -26,7 +26,8 @@ def checkpointing(path):
         closing(Poller()) as poller,
         closing(Writer(poller, "flusher")) as flusher,
     ):
-        yield Checkpointer(storage, flusher)
+        room = DiskReserve()
+        yield Checkpointer(storage, flusher, room=lambda: room)
 
 
 @pytest.fixture
@@ -45,7 +46,7 @@ def test_a_received_tree_that_is_given_up_leaves_nothing_behind(checkpointer, tm
     assert folders(tmp_path) == ["tree.1", "tree.2"]
     target.feed(b"not a chunk", lambda _whole: None)
     target.abandon()
-    checkpointer._flusher.run(lambda: None)
+    checkpointer._writer.run(lambda: None)
     assert folders(tmp_path) == ["tree.1"]
 
 
@@ -74,7 +75,7 @@ def test_a_large_tree_is_looked_at_in_slices_before_it_is_flushed_or_sent(tmp_pa
         write_checkpoint(storage.tree, position_after(flushed), b"")
     with checkpointing(tmp_path) as checkpointer:
         slices = 0
-        while checkpointer._flush is None:  # it is due
+        while checkpointer._checkpoint is None:  # it is due
             assert checkpointer._storage.tree.share() is None
             goes_on = checkpointer.keep(10**9, 0, position_after(applied), b"")
             assert goes_on == checkpointer.is_scrubbing
@@ -84,49 +85,49 @@ def test_a_large_tree_is_looked_at_in_slices_before_it_is_flushed_or_sent(tmp_pa
         checkpointer.stop()
 
 
-def test_on_a_small_volume_a_flush_is_due_earlier(checkpointer):
+def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
     (entry,) = history(1)
     checkpointer.applied(1, 2 * MIB, 0)
     for total, is_due in ((GIB, False), (96 * MIB, True)):
-        checkpointer.room.looked(Space(total, total, 0, 0))
+        checkpointer._room().looked(Space(total, total, 0, 0))
         checkpointer.keep(0, 1, position_after(entry), b"")
-        assert (checkpointer._flush is not None) == is_due
+        assert (checkpointer._checkpoint is not None) == is_due
     checkpointer.stop()
 
 
-def test_where_the_disk_is_short_what_was_deleted_is_flushed_soon(checkpointer):
+def test_where_the_disk_is_short_what_was_deleted_is_checkpointed_soon(checkpointer):
     (entry,) = history(1)
     for free, is_due in ((GIB, False), (0, True)):
-        checkpointer.room.looked(Space(GIB, free, 0, 0))
+        checkpointer._room().looked(Space(GIB, free, 0, 0))
         checkpointer.keep(2000, 1, position_after(entry), b"")
-        assert (checkpointer._flush is not None) == is_due
+        assert (checkpointer._checkpoint is not None) == is_due
     checkpointer.stop()
 
 
 @pytest.mark.parametrize(
-    ("size", "tree_size", "kept", "bite"),
+    ("size", "tree_size", "kept", "segment"),
     [
-        (100, 0, module.LOG_KEPT_ENTRIES, module.BITE_ENTRIES),
+        (100, 0, module.LOG_KEPT_ENTRIES, module.SEGMENT_ENTRIES),
         # A quarter of this tree is as much as the volume has.
-        (1 << 19, 4 * GIB, GIB // module.LOG_VOLUME_SHARE >> 19, module.BITE_BYTES >> 19),
-        (1 << 17, 0, module.LOG_KEPT_BYTES >> 17, module.BITE_BYTES >> 17),
+        (1 << 19, 4 * GIB, GIB // module.LOG_VOLUME_SHARE >> 19, module.SEGMENT_BYTES >> 19),
+        (1 << 17, 0, module.LOG_KEPT_BYTES >> 17, module.SEGMENT_BYTES >> 17),
         # Of a large tree a share is kept, which is less to send than the tree.
-        (1 << 19, LARGE, int(LARGE * module.LOG_KEPT_SHARE) >> 19, module.BITE_BYTES >> 19),
-        (100, LARGE, LARGE // module.ENTRY_WORTH_BYTES, module.BITE_ENTRIES),
-        (2 * module.BITE_BYTES, 0, module.LOG_KEPT_BYTES // (2 * module.BITE_BYTES), 1),
+        (1 << 19, LARGE, int(LARGE * module.LOG_KEPT_SHARE) >> 19, module.SEGMENT_BYTES >> 19),
+        (100, LARGE, LARGE // module.ENTRY_WORTH_BYTES, module.SEGMENT_ENTRIES),
+        (2 * module.SEGMENT_BYTES, 0, module.LOG_KEPT_BYTES // (2 * module.SEGMENT_BYTES), 1),
     ],
 )
-def test_the_log_is_given_up_in_bites_above_what_is_kept(checkpointer, size, tree_size, kept, bite):
+def test_the_log_is_trimmed_in_segments(checkpointer, size, tree_size, kept, segment):
     # Nothing below is needed for a restart.
     write_checkpoint(checkpointer._storage.tree, LogPosition(10**9, 1, 1), b"")
-    bites = []
-    for index in range(1, kept + 5 * bite + 1):
+    segments = []
+    for index in range(1, kept + 5 * segment + 1):
         before = checkpointer.trim_to()
         checkpointer.applied(index, size, tree_size)
-        assert index - checkpointer.trim_to() < kept + 2 * bite
+        assert index - checkpointer.trim_to() < kept + 2 * segment
         if checkpointer.trim_to() > before:
-            bites.append(checkpointer.trim_to() - before)
+            segments.append(checkpointer.trim_to() - before)
             assert index - checkpointer.trim_to() >= kept
     assert checkpointer.applied_bytes == index * size
-    assert len(bites) >= 4
-    assert set(bites) == {bite}
+    assert len(segments) >= 4
+    assert set(segments) == {segment}

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from coord.tasks.doze import Doze
+from coord.tasks.readiness import Doze
 
 FOR_EVER_MS = 600_000
 

@@ -93,11 +93,9 @@ async def opened(own, folder, silence_min_ms=2 * ELECTION_MS, ports=(), **more):
     poller, warnings = Poller(), []
     node = known(own, members=(1, 2), configuration=None)
     replica = Linked(Links(node, warnings.append), node)
-    listeners = Listeners(config, poller, replica, warnings.append, silence_min_ms)
-    listeners.open()
     try:
         async with trio.open_nursery() as nursery:
-            listeners.begin(nursery)
+            listeners = Listeners(config, poller, replica, warnings.append, nursery, silence_min_ms)
             yield Opened(poller, replica, listeners, config, warnings)
             nursery.cancel_scope.cancel()
     finally:
@@ -145,7 +143,7 @@ async def test_who_opens_a_link_and_does_not_say_who_it_is_is_cut(autojump_clock
             assert replica.links.ready[2].ready
             silent.settimeout(30)
             assert silent.recv(1) == b""
-            assert ("no replica speaks so" in str(listeners.warnings)) == bool(said)
+            assert ("it is not a replica" in str(listeners.warnings)) == bool(said)
 
 
 async def test_only_who_has_said_who_it_is_may_leave_a_long_frame_unfinished(tmp_path):
@@ -182,7 +180,7 @@ def fall_silent(link):
     link.on_silence(link)
 
 
-async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_knock(tmp_path):
+async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_probe(tmp_path):
     async with (
         opened(2, tmp_path, SILENCE_MIN_MS) as listeners,
         dialled(listeners) as (_, listener),
@@ -193,11 +191,11 @@ async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_knock(tmp_p
         assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
         fall_silent(before)
         for is_answered in False, True:
-            with await accepted(listener) as knock:
-                assert await trio.to_thread.run_sync(knock.recv, 9) == NO_FRAME
+            with await accepted(listener) as probe:
+                assert await trio.to_thread.run_sync(probe.recv, 9) == NO_FRAME
                 assert not listeners.replica.lost
                 if not is_answered:
-                    assert await trio.to_thread.run_sync(knock.recv, 9) == b""
+                    assert await trio.to_thread.run_sync(probe.recv, 9) == b""
         with await accepted(listener) as second:
             say_hello(second, receiver=2)
             await listeners.serve_until(lambda: links.ready, 30)
@@ -217,12 +215,12 @@ async def test_the_link_to_a_peer_that_was_only_paused_is_kept(tmp_path):
             await listeners.serve_until(lambda: listeners.replica.lost, 5 * DIAL_AGAIN_S)
 
 
-async def test_a_knock_is_answered_without_a_line_in_the_log(tmp_path):
+async def test_a_probe_is_answered_without_a_line_in_the_log(tmp_path):
     async with opened(1, tmp_path) as listeners:
-        with listeners.connect() as knock:
-            knock.sendall(NO_FRAME)
+        with listeners.connect() as probe:
+            probe.sendall(NO_FRAME)
             await listeners.serve_until(lambda: listeners.replica.lost, 30)
-            assert (knock.recv(1), listeners.warnings) == (b"", [])
+            assert (probe.recv(1), listeners.warnings) == (b"", [])
 
 
 async def test_a_hello_without_an_answer_is_given_up_and_told_the_second_time(tmp_path):
@@ -257,7 +255,7 @@ async def test_tls_between_replicas_begins_and_ends_at_one_after_the_other(tmp_p
         link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
     assert (link.dialed, isinstance(link.transport._socket, TlsSocket)) == (True, is_encrypted)
     for step, peer, told in (lower, 2, one.warnings), (higher, 1, two.warnings):
-        line = f'the link with replica {peer} is in clear, as tls_peers = "{step}" allows'
+        line = f'the link with replica {peer} is not encrypted, as tls_peers = "{step}" allows'
         assert told == ([] if is_encrypted or step is PLAIN else [line])
 
 
@@ -356,7 +354,7 @@ def test_a_fault_that_a_request_brings_up_ends_its_connection_alone():
     clients = Faulty(TypeError("int expected"))
     assert serve_one(clients) == b""
     (reason,) = clients.refused
-    assert reason.startswith("a fault of coord itself; please report this line: TypeError: int")
+    assert reason.startswith("an internal error in coord; please report this line: TypeError: int")
     assert "test_listeners.py" in reason
 
 

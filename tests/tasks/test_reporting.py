@@ -20,8 +20,8 @@ from tests.replica.ensemble import ServedEnsemble
 
 CHANGED = "the certificates have changed: new connections are made with them"
 DIFFERS = (
-    "the configuration file differs from what rules in the ensemble:"
-    ' quorums = "simple L=2 R=1" here, "majority" rules'
+    "the configuration file differs from the ensemble's configuration:"
+    ' quorums = "simple L=2 R=1" here, "majority" in the ensemble'
 )
 
 
@@ -77,7 +77,7 @@ async def test_certificates_that_end_or_change_are_told(
     told, lines = trio.open_memory_channel[Line](1)
     reporter = Reporter(ServedEnsemble(2)[1].replica, tls, ServiceManager({}), told.send_nowait)
     nursery.start_soon(reporter.keep_looking_at_certificates)
-    kept = "the certificates from before stay in use: tls_"
+    kept = "the previous certificates stay in use: tls_"
     for replace, words in (
         (lambda: None, f"tls_certificate = {certificate} ends at "),
         (lambda: authority.sign("own", not_after=LONG_AGO), f"{kept}certificate = {certificate}: "),
@@ -113,5 +113,5 @@ def test_a_fault_in_the_story_does_not_end_the_replica():
     assert [reporter.report() for _ in range(11)] == [LOOK_EVERY_S] * 11
     assert next(looks) == next(signs) == 11
     [line] = lines
-    assert line.text.startswith("the log is not complete: a fault of coord itself")
+    assert line.text.startswith("the log is not complete: an internal error in coord")
     assert "KeyError: 'GONE'" in line.text

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from coord.tasks.tcp import NOT_SENT_BYTES, limit_unsent
+from coord.tasks.sockets import NOT_SENT_BYTES, limit_unsent
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.tasks.starting import before_a_signal
+from coord.tasks.lifecycle import before_a_signal
 
 
 @pytest.mark.parametrize(("wait_s", "told"), [(0, []), (1.5, ["waiting"])])
