@@ -120,7 +120,7 @@ def test_an_address_that_nobody_can_dial_is_told_in_a_sentence_and_does_no_harm(
     wildcards = GOOD.replace("127.0.0.1:2182", "0.0.0.0:2182").replace("[::1]", "[::]")
     second, third = (loaded(tmp_path, wildcards.replace("id = 2", f"id = {n}", 1)) for n in (2, 3))
     (client,), (peer,) = third.doubts, second.doubts
-    assert client.startswith('client = "0.0.0.0:2182" of replica 2 is what others are told')
+    assert client.startswith('client = "0.0.0.0:2182" of replica 2 is published')
     assert 'client_address = "0.0.0.0:2182"' in client
     assert peer.startswith('peer = "[::]:2890" of replica 3 is')
     assert (second.reached, third.reached) == ((str(second.own.peer), ""), None)
