@@ -94,7 +94,7 @@ def test_who_writes_the_replicas_otherwise_is_told_how(tmp_path, members):
         ('tick_ms = "soon"', "tick_ms: 'soon' is no time: write"),
         ("election_ms = 150", "election_ms = 150 is less than twice heartbeat_ms"),
         ('session_max_ms = "1m"\nsession_min_ms = "2m"', "less than session_min_ms = 120000"),
-        ('four_letter_words = "ruok"', "four_letter_words: 'ruok' is not a list of texts"),
+        ('four_letter_words = "ruok"', "four_letter_words: 'ruok' is not a list of strings"),
         ('super_users = ["bob"]', '\'bob\' begins with neither "x509:" nor "sasl:"'),
         ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
         ('digest_algorithm = "MD2"', "digest_algorithm: 'MD2' is none of SHA-1, SHA3-256, "),

@@ -42,7 +42,7 @@ def files(folder, names, client_auth="need"):
         (
             "foreign foreign authority",
             "tls_certificate = foreign.pem: unable to get local issuer certificate: its issuer is"
-            " is neither behind it in this file, nor in tls_authority",
+            " neither in this file nor in tls_authority",
         ),
         (
             "good foreign authority",

@@ -184,8 +184,8 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        (f"{CLASSIC}secureClientPort=2281", "secureClientPort: coord has settings of its own"),
-        (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in clients this"),
+        (f"{CLASSIC}secureClientPort=2281", "secureClientPort: coord has its own settings"),
+        (f"{CLASSIC}ssl.quorum.keyStore.location=/x", r"ssl.* would let in clients that this"),
         (f"{CLASSIC}quorum.auth.enableSasl=true", r"quorum\.auth\.enableSasl: coord has"),
         (f"{CLASSIC}sessionRequireClientSASLAuth=true", "sessionRequireClientSASLAuth: coord has"),
         (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),
