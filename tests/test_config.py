@@ -210,3 +210,19 @@ def test_what_is_no_toml_and_what_is_not_there_is_said_in_one_line(tmp_path):
     assert "not TOML" in faults_of(tmp_path, "id = ")[0]
     with pytest.raises(ConfigError, match="No such file"):
         load(tmp_path / "missing.toml")
+
+
+@pytest.mark.parametrize(
+    ("line", "timeouts_ms"),
+    [('session_min_ms = "1m"', (60_000, 60_000)), ("session_max_ms = 1000", (4000, 4000))],
+)
+def test_the_longest_session_timeout_is_never_below_the_shortest(tmp_path, line, timeouts_ms):
+    assert loaded(tmp_path, f"{line}\n{GOOD}").session_timeouts_ms == timeouts_ms
+
+
+@pytest.mark.parametrize(
+    "line", ['tick_ms = "1,5s"', 'tick_ms = "-2s"', 'tick_ms = "1m30"', "connects_max = true"]
+)
+def test_a_value_that_is_only_nearly_right_is_refused(tmp_path, line):
+    (fault,) = faults_of(tmp_path, f"{line}\n{GOOD}")
+    assert fault.startswith(f"{line.split()[0]}: ")

@@ -9,7 +9,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from coord import credentials
+from coord.pem import Renewed
 from tests.certificates import LONG_AGO, Authority
+from tests.episodes import twice
 
 
 @pytest.fixture(scope="module")
@@ -152,3 +154,31 @@ def test_a_subject_is_called_what_java_calls_it_and_what_releases_before_did():
     before = f"emailAddress=a@b,x500UniqueIdentifier=#02ff,{rest}"
     assert credentials.subjects_of(told, der) == (zookeepers, before)
     assert credentials.subjects_of({}, None) == ()
+
+
+def test_each_bad_renewal_is_logged_and_good_files_are_read_once(tmp_path):
+    file, warnings, reads, now = tmp_path / "file", [], [], [0]
+
+    def read():
+        reads.append(1)
+        return int(file.read_text())
+
+    def renew(kept):
+        for text in ("no number", "1"):
+            file.write_text(text)
+            now[0] += 10
+            os.utime(file, (now[0], now[0]))
+            assert kept.newest == kept.newest == 1
+
+    file.write_text("1")
+    kept = Renewed([file], read, warnings.append, lambda: now[0])
+    twice(kept, renew, may_differ={"_seen": "the time of the file"})
+    assert (len(warnings), len(reads)) == (2, 5)
+
+
+def test_a_certificate_of_ten_days_is_named_only_in_its_last_fifth(tmp_path):
+    now = datetime.now(UTC)
+    Authority(tmp_path).sign("replica", not_before=now - timedelta(1), not_after=now + timedelta(9))
+    own = files(tmp_path, "replica replica ")
+    found = [credentials.trouble(own, now.timestamp() + days * 86400) for days in (6.9, 7.1)]
+    assert [bool(each) for each in found] == [False, True]

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import names
-from coord.tasks.address_file import ADDRESSES, stored_addresses
+from coord.tasks.address_file import ADDRESSES, AddressFile, stored_addresses
 
 
 class HeldResolver:
@@ -98,3 +98,38 @@ def test_a_damaged_file_of_addresses_is_passed_over(tmp_path, text):
     (tmp_path / ADDRESSES).write_text(text)
     names.recall(stored_addresses(tmp_path))
     assert not names.is_known("zk")
+
+
+def test_callers_that_give_up_on_a_hanging_look_up_leave_nothing_behind(dns, look_up, monkeypatch):
+    monkeypatch.setattr(names, "FIRST_S", 0.01)
+    dns.answers.clear()
+    for _ in range(2):
+        with pytest.raises(socket.gaierror):
+            look_up("zk")
+        assert not names._newest["zk"]._waiting
+
+
+def test_recalled_addresses_do_not_replace_newer_ones(dns):
+    names.look_up_blocking("zk")
+    names.recall({"zk": ("10.0.0.9",)})
+    assert names.in_use() == {"zk": ("10.0.0.1",)}
+
+
+def test_the_file_is_written_until_that_succeeds_and_then_only_for_other_addresses(
+    tmp_path, monkeypatch
+):
+    folder = tmp_path / "data"
+    file = AddressFile(folder)
+
+    def look(*ips):
+        monkeypatch.setattr(names, "in_use", lambda: {"zk": ips})
+        file.look()
+        file._writer.join()
+        return stored_addresses(folder)
+
+    assert look("10.0.0.1", "10.0.0.2") == {}
+    folder.mkdir()
+    assert look("10.0.0.1", "10.0.0.2") == {"zk": ("10.0.0.1", "10.0.0.2")}
+    (folder / ADDRESSES).unlink()
+    assert look("10.0.0.2", "10.0.0.1") == {}
+    assert look("10.0.0.3") == {"zk": ("10.0.0.3",)}

@@ -6,6 +6,7 @@ import pytest
 
 from coord.config import ConfigError, load
 from coord.wire.address import Address
+from coord.zoo_cfg import ZooCfg
 
 DOCKER = """\
 dataDir={folder}
@@ -210,3 +211,9 @@ def test_a_file_of_coord_with_a_key_of_zookeeper_is_one_of_coord(tmp_path):
     file.write_text('id = 1\ndata_dir = "/data"\nclientPort = 2181\n')
     with pytest.raises(ConfigError, match="clientPort: unknown key; known are"):
         load(file)
+
+
+def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_continued():
+    servers = "".join(f"server.{n}=h{n}:1:2\nweight.{n}=2\n" for n in (1, 2))
+    settings = ZooCfg.of(f"# C:\\zk\\\ndataDir=/nowhere\n{servers}").settings
+    assert (settings["data_dir"], settings["quorums"]) == ("/nowhere", "weighted 1=2 2=2 L=3 R=3")

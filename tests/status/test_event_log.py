@@ -256,3 +256,37 @@ def test_a_quorum_that_stays_away_is_told_what_is_left_to_do_once(quiet):
     quiet[1].replica.links.refusals.clear()
     quiet.run(100_000)
     assert quiet.lines[1].count(HOPELESS) == 1
+
+
+def test_each_long_outage_gets_the_advice(quiet):
+    for outages in (1, 2):
+        quiet.stop(2, 3)
+        quiet.run(70_000)
+        assert quiet.lines[1].count(HOPELESS) == outages
+        quiet.start(2, 3)
+        quiet.run(5000)
+
+
+def test_a_second_pause_or_snapshot_like_the_first_is_logged_too(quiet, monkeypatch):
+    replica = quiet[1].replica
+    for _ in range(2):
+        for mebibytes in (64, 0):
+            monkeypatch.setattr(Transfers, "incoming", (2, mebibytes * MIB))
+            quiet.run(100)
+        quiet.logs[quiet[1]]._paused_ms = replica.paused_ms - 2000
+        quiet.run(100)
+        snapshot, pause = quiet.news(1)
+        assert "64 MiB" in snapshot[1]
+        assert "stood still for 2.0 s" in pause[1]
+
+
+def test_omitted_changes_are_counted_in_one_line_only():
+    topic, now_ms = Topic(), 0
+    for _ in range(2):
+        now_ms += 10**7
+        lines = [line for n in range(13) for line in topic.see(Line(INFO, str(n)), now_ms)]
+        lines += topic.see(Line(INFO, "12"), now_ms + 10**6)
+        assert [line.text for line in lines] == [
+            *map(str, range(10)),
+            "12 (3 earlier changes omitted)",
+        ]

@@ -6,6 +6,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+import attrs
 import pytest
 
 from coord.cli.slots import uncommitted_slots, voted_slots
@@ -195,3 +196,32 @@ def test_a_reset_is_for_people_and_monitoring_counts_on():
     assert b"\nReceived: 0\nSent: 0\n" in told("srvr")
     assert b"recved=0,sent=0" in told("cons")
     assert (told("mntr"), page("/metrics", status_of(ensemble[1].replica))) == before
+
+
+def test_half_of_the_voters_are_no_majority():
+    ensemble = ServedEnsemble.led(4, "simple L=3 R=2")
+    client = ensemble.client(ensemble.leader)
+    ensemble.pause(*ensemble.followers[:2])
+    client.create("/a")
+    ensemble.run(25)
+    assert exported(ensemble) == (1, 1)
+
+
+def test_a_write_of_an_hour_counts_in_each_report_in_its_unit():
+    replica = ServedEnsemble.led(1)[1].replica
+    replica.measurements.log_syncs.__init__()
+    replica.measurements.log_syncs.add(3_600_000.0)
+    lines = page("/metrics", status_of(replica)).body.decode().splitlines()
+    lines += answer("mntr", status_of(replica)).decode().splitlines()
+    assert {
+        'coord_log_sync_seconds_bucket{le="+Inf"} 1',
+        "coord_log_sync_seconds_sum 3600.0",
+        "fsynctime_sum 3600000.0",
+        "zk_max_fsynctime\t3600000",
+    } <= set(lines)
+
+
+def test_a_digest_in_mntr_survives_a_tool_that_has_only_floats():
+    status = attrs.evolve(status_of(ServedEnsemble.led(1)[1].replica), digest=(1 << 64) - 1)
+    digest = int(re.search(rb"zk_coord_digest\t(\d+)", answer("mntr", status))[1])
+    assert int(float(digest)) == digest > 0

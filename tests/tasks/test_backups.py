@@ -41,6 +41,7 @@ class ManualCheckpointer:
         self.replica = replica
         self.stuck_index = 1 << 60
         self.is_scrubbing = False
+        self.needed = 0, 0
 
     @property
     def applied_index(self) -> int:
@@ -55,7 +56,7 @@ class ManualCheckpointer:
         return min(self.stuck_index, self.replica.storage.log.last_index)
 
     def need_log(self, after, until):
-        """Nothing is ever trimmed."""
+        self.needed = after, until
 
     def backup(self, least_index, look):
         return Backup.begin(self.replica.storage.tree, 0, least_index, look)
@@ -430,3 +431,34 @@ async def test_a_hook_that_fails_runs_again_without_new_writes(mending, monkeypa
             nursery.start_soon(Following(FlushingClient(mending.replica), archive, options).run)
             await mending.until(lambda: runs.stat().st_size >= 5)
             nursery.cancel_scope.cancel()
+
+
+async def test_a_slow_client_keeps_its_turn_and_one_that_has_gone_leaves_nothing(
+    replica, autojump_clock
+):
+    replica.run("; ".join(f"create /{name} {'x' * 100_000}" for name in "cdef"))
+    replica.flush()
+
+    async def abandon(backups):
+        for number in (0, 1, 0, 1):  # it begins again once
+            assert ask(replica, number)
+            await trio.sleep(IDLE_S - 1)
+            backups.look()
+        await trio.sleep(2)
+        backups.look()
+        assert backups._checkpointer.needed == (0, 0)
+
+    backups = replica.server.machine._view.access.backups
+    await twice_async(backups, abandon, may_grow={"replica": "the test's server"})
+
+
+async def test_a_followed_backup_that_returns_gets_the_full_time_and_keeps_its_rehearsal(
+    guarded, autojump_clock
+):
+    backups = LiveBackups(ManualCheckpointer(guarded))
+    backups._checkpointer.stuck_index = 1
+    backups.entries(0, rehearsed_s=77)
+    for _ in range(2):
+        await trio.sleep(2 * DATA_WITHIN_S)
+        assert not backups.entries(1).entries
+    assert backups.rehearsed_s == 77

@@ -10,9 +10,10 @@ from coord.storage.catch_up import write_checkpoint
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
 from coord.tasks import log_retention as module
-from coord.tasks.checkpointer import Checkpointer
+from coord.tasks.checkpointer import CHECKPOINT_AFTER_MS, CHECKPOINT_BYTES, Checkpointer
 from coord.tasks.poller import Poller
 from coord.tasks.writer import Writer
+from tests.episodes import twice
 from tests.storage.samples import fill, history, persist, snapshot_named
 
 GIB, LARGE = 1 << 30, 400 << 20
@@ -131,3 +132,104 @@ def test_the_log_is_trimmed_in_segments(checkpointer, size, tree_size, kept, seg
     assert checkpointer.applied_bytes == index * size
     assert len(segments) >= 4
     assert set(segments) == {segment}
+
+
+class HeldJobs(list):
+    """A tree writer that works only when the test lets it."""
+
+    def submit(self, job, done):
+        self.append((job, done))
+
+    def run(self, job=lambda: None):
+        while self:
+            waiting, done = self.pop(0)
+            done(waiting())
+        job()
+
+
+@pytest.fixture
+def held(tmp_path):
+    with closing(Storage.open(tmp_path, 1)) as storage:
+        room = DiskReserve()
+        made = Checkpointer(storage, HeldJobs(), room=lambda: room)
+        yield made
+        made.stop()
+
+
+def apply(checkpointer, size):
+    checkpointer.applied(checkpointer.applied_index + 1, size, 0)
+
+
+def advance(checkpointer, now_ms=0):
+    """Do one round, in which entry N is in log write N. Return whether a commit waits."""
+    index = checkpointer.applied_index
+    checkpointer.keep(now_ms, index, LogPosition(index, 1, 1), b"")
+    return bool(checkpointer._writer)
+
+
+def finish(checkpointer):
+    checkpointer.log_is_durable(checkpointer.applied_index)
+    while advance(checkpointer) or checkpointer._checkpoint is not None:
+        checkpointer._writer.run()
+
+
+RISING = dict.fromkeys(
+    [
+        *("applied_index", "applied_bytes", "_awaited_number", "_durable_number"),
+        *("_segment_after", "_segment_after_bytes"),
+    ],
+    "it follows the log",
+)
+STORED = {"_storage": "it has its own tests", "_retention": "it keeps the newest entries"}
+
+
+@pytest.mark.parametrize("end", [finish, Checkpointer.stop])
+def test_a_checkpoint_waits_for_its_log_write_and_leaves_nothing_behind(held, end):
+    def episode(checkpointer):
+        apply(checkpointer, CHECKPOINT_BYTES + 1)
+        checkpointer.log_is_durable(checkpointer.applied_index - 1)
+        assert not advance(checkpointer)
+        checkpointer.log_is_durable(checkpointer.applied_index)
+        assert advance(checkpointer)
+        end(checkpointer)
+        if end is not finish:  # as when a snapshot has arrived
+            assert not checkpointer._is_started
+            checkpointer._storage.close()
+            checkpointer._storage = Storage.open(checkpointer._storage.folder.path, 1)
+
+    twice(held, episode, may_differ=RISING, may_grow=STORED)
+    held._storage.close()
+
+
+def test_the_time_until_a_checkpoint_counts_from_the_first_change(held):
+    advance(held, 10 * CHECKPOINT_AFTER_MS)
+    apply(held, 1)
+    held.log_is_durable(1)
+    assert not advance(held, 11 * CHECKPOINT_AFTER_MS)
+    assert advance(held, 11 * CHECKPOINT_AFTER_MS + 1)
+
+
+def test_a_snapshot_that_would_be_too_old_causes_a_checkpoint_first(held):
+    for index in (1, 2):
+        apply(held, 1)
+        assert held.export(index) is None
+        finish(held)
+        with closing(held.export(index)) as snapshot:
+            assert snapshot.point.index == index
+
+
+def test_the_log_is_kept_for_a_restart_and_for_a_transfer(held):
+    for _ in range(5):
+        apply(held, module.LOG_KEPT_BYTES)
+    assert held.trim_to() == 0
+    finish(held)
+    assert (held.trim_to(), held.trim_to(2), held.trim_to(5)) == (4, 2, 4)
+
+
+def test_the_exception_of_a_job_is_raised_in_the_loop():
+    with closing(Poller()) as poller, closing(Writer(poller, "writer")) as writer:
+        for _ in range(2):
+            writer.submit(lambda: 1 // 0, print)
+            with pytest.raises(ZeroDivisionError):
+                poller.serve(poller.wait(30))
+            assert not writer.busy

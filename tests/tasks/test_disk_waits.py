@@ -41,3 +41,8 @@ def test_writes_that_follow_each_other_at_once_had_to_wait_and_go_to_the_thread(
     for _ in range(5):
         waits.written_in_loop(3.0, 0.1)
     assert not waits.is_for_loop()
+
+
+def test_one_slow_write_does_not_make_a_slow_disk():
+    waits = DiskWaits()
+    assert all(write(waits, ms, 1.0) for ms in (0.3, 0.3, 5000.0, 0.3, 5000.0, 0.3))

@@ -1,11 +1,11 @@
-"""What a start may have to wait for."""
+"""The waits at a replica's start and end."""
 
 from types import SimpleNamespace
 
 import pytest
 import trio
 
-from coord.tasks.lifecycle import before_a_signal
+from coord.tasks.lifecycle import HAND_OVER_S, before_a_signal, hand_over
 
 
 @pytest.mark.parametrize(("wait_s", "told"), [(0, []), (1.5, ["waiting"])])
@@ -25,3 +25,35 @@ async def test_the_service_manager_is_told_of_a_wait_once_there_is_one(
 
     assert await before_a_signal(found, "waiting", service_manager, signals()) == "found"
     assert said == told
+
+
+@pytest.mark.parametrize(
+    ("linked", "after_s", "waited_s", "told"),
+    [
+        ({2}, (1, 9), 1, ""),
+        ({3}, (1, 9), 0, ""),  # only an observer is connected
+        ({2}, (9, 9), HAND_OVER_S, "no successor took over"),
+        ({2}, (9, 1), 1, "ending without a successor"),
+    ],
+)
+async def test_a_leader_waits_for_a_successor_that_can_come(
+    nursery, autojump_clock, linked, after_s, waited_s, told
+):
+    successor_s, signal_s = after_s
+
+    async def elect():
+        await trio.sleep(successor_s)
+        node.leader = 2
+
+    async def signals():
+        await trio.sleep(signal_s)
+        yield 15
+
+    node = SimpleNamespace(established=True, leader=1, resign=lambda: nursery.start_soon(elect))
+    node.membership = SimpleNamespace(other_voters=(2,))
+    replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready=dict.fromkeys(linked)))
+    lines, begun, received = [], trio.current_time(), signals()
+    await hand_over(replica, lambda: None, lines.append, received)
+    await received.aclose()
+    assert trio.current_time() - begun == pytest.approx(waited_s, abs=0.05)
+    assert [line.text[: len(told)] for line in lines] == [told] * bool(told)

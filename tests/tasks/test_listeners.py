@@ -361,3 +361,22 @@ def test_a_fault_that_a_request_brings_up_ends_its_connection_alone():
 def test_what_is_wrong_with_the_disk_ends_the_replica_whoever_meets_it():
     with pytest.raises(DamagedTree):
         serve_one(Faulty(DamagedTree("the znode /a is damaged")))
+
+
+async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(tmp_path):
+    async with opened(2, tmp_path) as served:
+        node, listeners, mute = served.replica.node, served.listeners, served.replica.links.mute
+        for _ in range(2):
+            task = listeners._dialing[1]
+            mute.add(1)
+            node.others = ()
+            listeners.follow_members()
+            assert (task.cancel_called, listeners._dialing, mute) == (True, {}, set())
+            node.others = (1,)
+            listeners.follow_members()
+
+
+async def test_a_mute_peer_that_answers_at_last_is_no_longer_counted_as_mute(tmp_path):
+    async with opened(2, tmp_path) as served, dialled(served):
+        served.replica.links.mute.add(1)
+        await served.serve_until(lambda: not served.replica.links.mute, 5)

@@ -71,3 +71,12 @@ def test_a_tree_that_was_received_takes_the_place_of_the_old_one(storage):
     storage.folder.remove_tree(name)
     files.look()
     assert "gone or replaced: tree.2/data.mdb." in files.warning
+
+
+def test_an_identity_file_that_is_written_anew_is_no_trouble(storage):
+    files, lines = watched(storage)
+    identity = storage.folder.path / "identity.json"
+    for _ in range(2):
+        shutil.copy(identity, identity.with_name("new")).replace(identity)
+        files.look()
+    assert lines == []

@@ -1,5 +1,6 @@
 """The rounds of a replica's loop, with a poller and a replica that do nothing by themselves."""
 
+import time
 from types import SimpleNamespace
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 from coord.replica.measurements import Measurements
 from coord.tasks.chores import Chores
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
+from tests.episodes import twice
 from tests.storage.samples import persist
 
 TICK_MS = 25
@@ -75,3 +77,73 @@ def test_only_a_checkpoint_that_advances_and_holds_the_log_up_excuses_the_disk(
     replica.node = SimpleNamespace(note_disk_progress=lambda: noted.append(1))
     loop_of(replica, filling=filling, overloaded=overloaded).round(0.0)
     assert len(noted) == notes
+
+
+class SlowLog:
+    """A log whose writes take 7 s of the test's clock. It holds two at a time."""
+
+    writes_ahead = True
+
+    def __init__(self):
+        self.now_s, self.under_way, self.flushed = 1000, 0, 0
+
+    def stage(self, *_arguments):
+        is_staged = self.under_way < 2
+        self.under_way += is_staged
+        return is_staged
+
+    def commit(self):
+        self.now_s += 7
+        self.flushed += 1
+
+    def finish(self):
+        self.under_way, self.flushed = self.under_way - self.flushed, 0
+
+    def note(self):
+        pass
+
+
+@pytest.fixture
+def slow(monkeypatch):
+    """A loop with a slow log, the jobs of its threads, and a function that writes once."""
+    log, jobs, stored, inbox = SlowLog(), [], [], []
+    monkeypatch.setattr(time, "monotonic", lambda: log.now_s)
+    monkeypatch.setattr(time, "clock_gettime_ns", lambda _clock: log.now_s * 10**9)
+    replica = GatheringReplica()
+    replica.round = lambda *_arguments: (inbox.pop(),) if inbox else ()
+    replica.stored = stored.append
+    replica.transfers = SimpleNamespace(lowest_index=None)
+    replica.writes = SimpleNamespace(group_commit=SimpleNamespace())
+    loop = loop_of(replica, [SimpleNamespace(busy=0, submit=lambda *job: jobs.append(job))])
+    loop._log = log
+    vars(loop._checkpointer).update(trim_to=id, configuration=b"", log_is_durable=id)
+
+    def write(number):
+        inbox.append(SimpleNamespace(number=number))
+        loop.round(0.0)
+
+    return SimpleNamespace(loop=loop, replica=replica, jobs=jobs, stored=stored, write=write)
+
+
+def test_a_slow_write_in_the_loop_counts_in_full_for_the_log_and_for_the_round(slow):
+    slow.write(1)
+    measured = slow.replica.measurements
+    assert measured.log_syncs.sum_ms == measured.rounds.durations().sum_ms == 7000
+
+
+async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(slow):
+    slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool, written_in_thread=max)
+
+    def write_three(loop):
+        for number in (1, 2, 3):
+            slow.write(number)
+        for stored in ([1], [1, 2], [1, 2, 3]):
+            commit, done = slow.jobs.pop(0)
+            done(commit())
+            assert slow.stored == stored
+            loop.round(0.0)
+        slow.stored.clear()
+
+    changing = ["_replica", "_log", "_last_round_ms", "_handed_out", "_wanted_since"]
+    twice(slow.loop, write_three, may_grow=dict.fromkeys(changing, "a clock or a statistic"))
+    assert slow.replica.measurements.log_syncs.sum_ms == 2 * (7000 + 14_000 + 14_000)

@@ -1,6 +1,7 @@
 """What a replica's log is told."""
 
 import os
+import time
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from types import SimpleNamespace
@@ -13,9 +14,10 @@ from coord import credentials
 from coord.config import structure
 from coord.replica.messages import MemberAddresses
 from coord.status.event_log import Level, Line
-from coord.tasks.reporting import LOOK_EVERY_S, Reporter
+from coord.tasks.reporting import LASTING_S, LOOK_EVERY_S, LastingTrouble, Reporter
 from coord.tasks.service_manager import ServiceManager
 from tests.certificates import LONG_AGO, Authority
+from tests.episodes import twice
 from tests.replica.ensemble import ServedEnsemble
 
 CHANGED = "the certificates have changed: new connections are made with them"
@@ -115,3 +117,38 @@ def test_a_fault_in_the_story_does_not_end_the_replica():
     [line] = lines
     assert line.text.startswith("the log is not complete: an internal error in coord")
     assert "KeyError: 'GONE'" in line.text
+
+
+def test_short_troubles_do_not_add_up_and_each_lasting_one_is_logged():
+    seconds = count(1)
+
+    def come_and_go(trouble):
+        seen = [*[True] * 6, False, *[True] * 6, False, *[True] * 12, False]
+        lines = [(at, *trouble.look(is_seen=x, now=next(seconds))) for at, x in enumerate(seen)]
+        return [(at, line.text) for at, *logged in lines for line in logged]
+
+    trouble = LastingTrouble("bad", "good")
+    logged = twice(trouble, come_and_go, may_differ={"_looked": "a clock"})
+    assert logged == [(14 + LASTING_S, "bad"), (26, "good")]
+
+
+@pytest.mark.parametrize(
+    ("cause", "warning"),
+    [("hang", "the disk"), ("busy", ""), ("pause", ""), ("ahead", "clock"), ("behind", "clock")],
+)
+def test_only_a_stuck_write_or_a_wrong_clock_is_a_trouble_of_the_host(monkeypatch, cause, warning):
+    offset_ms = {"ahead": 6000, "behind": -6000}.get(cause, 0)
+    syncs = SimpleNamespace(count=0)
+    replica = SimpleNamespace(paused_ms=0, now_ms=1000, serves=True)
+    replica.measurements = SimpleNamespace(log_syncs=syncs)
+    replica.sessions = SimpleNamespace(leaders_time_ms=lambda now_ms: now_ms)
+    monkeypatch.setattr(time, "monotonic", lambda: replica.now_ms / 1000)
+    monkeypatch.setattr(time, "time_ns", lambda: (replica.now_ms + offset_ms) * 10**6)
+    _ensemble, reporter, _lines = narrated("majority")
+    reporter._replica, reporter._is_writing = replica, lambda: not offset_ms
+    for _ in range(5):
+        list(reporter._host())
+        replica.now_ms += 4000
+        replica.paused_ms += 4000 * (cause == "pause")
+        syncs.count += cause == "busy"
+    assert [warning in text for text in reporter.warnings] == [True] * bool(warning)

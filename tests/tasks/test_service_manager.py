@@ -76,3 +76,10 @@ def test_without_a_manager_nothing_happens(tmp_path):
         service_manager.look(serves=True, status="", now=0.0)
         service_manager.ending()
         service_manager.close()
+
+
+def test_a_replica_that_loses_its_quorum_stays_ready(manager):
+    with contextlib.closing(ServiceManager({"NOTIFY_SOCKET": manager.address})) as service_manager:
+        for now, serves in enumerate([True, False, True, False]):
+            service_manager.look(serves=serves, status="", now=100.0 * now)
+    assert manager.told() == ["READY=1"]

@@ -214,3 +214,17 @@ def test_a_client_socket_tells_what_waits_in_it(stack):
     assert transport.unread_bytes() == 0
     theirs.sendall(b"p" * 12)
     assert transport.unread_bytes() == 12
+
+
+def test_a_failed_listen_closes_the_sockets_that_it_had_opened(stack, port, names):
+    listening(stack, Address("127.0.0.2", port))
+    names.known["zk"] = ["127.0.0.1", "127.0.0.2"]
+    with pytest.raises(sockets.ListenError) as caught:  # its traceback holds them
+        sockets.listen("client", Address("zk", port))
+    assert listening(stack, Address("127.0.0.1", port)), caught
+
+
+async def test_each_address_of_a_name_is_dialled_until_one_answers(stack, port, names):
+    listening(stack, Address("127.0.0.2", port))
+    names.known["zk"] = ["127.0.0.1", "127.0.0.2"]
+    assert stack.enter_context(await sockets.connect(Address("zk", port)))

@@ -173,3 +173,12 @@ def test_a_fault_is_said_once_and_again_only_when_it_was_away_for_long():
     assert len(lines) == 2 + 3 * REMEMBERED_MAX
     complaints.say(f"host {3 * REMEMBERED_MAX - 1}")
     assert len(lines) == 2 + 3 * REMEMBERED_MAX
+
+
+async def test_a_handshake_that_has_ended_frees_its_place(good, autojump_clock):
+    handshakes = Handshakes(under_way_max=1)
+    for _ in range(2):
+        ours, theirs = socket.socketpair()
+        ours.settimeout(0)
+        with theirs, pytest.raises(HandshakeError, match="no handshake"):
+            await handshakes.accept(ours, good.client_listener)

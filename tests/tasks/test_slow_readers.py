@@ -1,0 +1,76 @@
+"""A socket whose reader falls behind and catches up is afterwards as it was before."""
+
+import socket
+from contextlib import closing, suppress
+from types import SimpleNamespace
+
+import pytest
+
+from coord.replica.links import Link
+from coord.tasks.client_connections import ClientSocket
+from coord.tasks.peer_links import LENGTH, PeerSocket
+from coord.tasks.poller import Poller
+from tests.episodes import twice
+from tests.replica.served import Served
+
+LARGE = bytes(range(256)) * 2000
+
+
+@pytest.fixture
+def ends():
+    ours, theirs = socket.socketpair()
+    with closing(Poller()) as poller, ours, theirs:
+        ours.settimeout(0)
+        theirs.settimeout(0)
+        yield poller, ours, theirs
+
+
+def read_all(poller, sock, size):
+    data = b""
+    for _ in range(1000):
+        with suppress(BlockingIOError):
+            data += sock.recv(1 << 20)
+        poller.serve(poller.wait(0))
+        poller.flush_all()
+        if len(data) >= size:
+            break
+    return data
+
+
+def test_a_link_sends_each_byte_once_and_then_stops_waking_the_loop(ends):
+    poller, ours, theirs = ends
+    transport = PeerSocket(poller, ours, "peer:1", print, print, print)
+    transport.start(Link.__new__(Link))
+
+    def fall_behind(transport):
+        for frame in (LARGE, b"short"):
+            transport.send(frame)
+        poller.flush_all()
+        assert transport.unsent_bytes
+        sent = LENGTH.pack(len(LARGE)) + LARGE + LENGTH.pack(5) + b"short"
+        assert read_all(poller, theirs, len(sent)) == sent
+        assert poller.wait(0) == []
+
+    twice(transport, fall_behind)
+
+
+def test_each_backlog_of_a_client_is_charged_to_the_memory_budget(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+
+    def fall_behind(transport):
+        transport.connection.write(LARGE)
+        transport.flush()
+        assert transport._counted_bytes
+        assert read_all(poller, theirs, len(LARGE)) == LARGE
+
+    shared = dict.fromkeys(["_clients", "connection"], "it has its own tests")
+    twice(transport, fall_behind, may_grow=shared)
+
+
+def test_output_that_a_flush_causes_goes_out_in_the_same_round(ends):
+    poller, flushed = ends[0], []
+    second = SimpleNamespace(flush=lambda: flushed.append(2))
+    poller.mark(SimpleNamespace(flush=lambda: poller.mark(second)))
+    poller.flush_all()
+    assert flushed == [2]
