@@ -1,4 +1,7 @@
-"""The composition root: opens the storage, builds one replica, runs its tasks in one nursery."""
+"""Runs one replica: opens its storage, builds its parts, and runs their tasks in one nursery.
+
+If the replica finds its tree or log damaged, `run` builds it again in the same process.
+"""
 
 import gc
 import logging
@@ -85,43 +88,44 @@ AUDIT_LOG = logging.getLogger("coord.audit")
 AUDIT_LOG.setLevel(logging.INFO)  # whatever --log-level says
 E = TypeVar("E", bound=Exception)
 Task = Callable[[], Awaitable[None]]
-STARTS_SINCE = 1 << 16
-"""More than may have followed the start that shows first: a log is applied from its beginning."""
+STARTS_SKIPPED = 1 << 16
+"""An overtaken replica skips this many start numbers. It replays the log from the beginning, so
+later starts may follow the first one that it meets."""
 GARBAGE_OBJECTS = 50_000
-"""New objects before the collector looks at the young ones: little here is cyclic."""
+"""The garbage collector's first threshold. It is high because little here is cyclic."""
 LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
-"""What is imported only at its first use: by then an upgrade may have replaced its files."""
+"""Python imports these at their first use, when an upgrade may have replaced their files."""
 EVENTS_KEPT = 100
 DELETIONS_KEPT = 4096
 """The most deletes that the console can take from the replica at a time."""
 RELOADS_MAX = 3
-"""Without an end of the process: one that needs more has a fault that no other state mends."""
+"""A replica that needs more rebuilds has a fault that no snapshot repairs, so the process ends."""
 
 
 class StartError(Exception):
-    """The replica cannot start; one sentence that says why."""
+    """The replica cannot start."""
 
 
 class StopError(Exception):
-    """The replica had to stop; one sentence that says why."""
+    """The replica had to stop."""
 
 
 class Server:
-    """One replica with all its parts; its `Driver`."""
+    """A `Replica` with its loop, disk threads, checkpointer and reporters; also its `Driver`."""
 
     def __init__(self, config: Config, storage: Storage, service_manager: ServiceManager) -> None:
-        """Raises what a damaged tree, or a newer one, raises; the storage is open then."""
+        """Raises for a damaged tree, or one from a newer release. The storage stays open then."""
         self.config = config
         self._storage = storage
         self._began_empty = storage.is_new
         self._started_ms = clock_ms()
         self._poller = Poller()
-        self._writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
-        self._flusher = Writer(self._poller, "tree flusher")
+        self._log_writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
+        self._tree_writer = Writer(self._poller, "tree writer")
         self.complain = Complaints(self.warn).say
         self._containment = Containment(self.complain)
         self._checkpointer = Checkpointer(
-            storage, self._flusher, self.complain, lambda: self.replica.disk_reserve
+            storage, self._tree_writer, self.complain, lambda: self.replica.disk_reserve
         )
         self.backups = LiveBackups(self._checkpointer)
         try:
@@ -137,7 +141,7 @@ class Server:
             self._stop()
             raise
         self.loop = ReplicaLoop(
-            self.replica, self._poller, storage.log, self._writers, self._checkpointer
+            self.replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )
         self._disk_space = DiskSpace(
             config.data_dir,
@@ -156,19 +160,15 @@ class Server:
     # ------------------------------------------------------------------------ Driver of the replica
 
     def now_ms(self) -> int:
-        """Milliseconds since boot."""
         return clock_ms()
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970."""
         return time.time_ns() // 1_000_000
 
     def send(self) -> None:
-        """Send what was put out."""
         self._poller.flush_all()
 
     def install(self) -> Store:
-        """Open the tree that the log names now, in place of the present one."""
         self._checkpointer.install()
         index = self._storage.tree.point.index
         text = f"received a snapshot: the state after entry {index}; clients have to connect again"
@@ -176,19 +176,16 @@ class Server:
         return self._storage.tree
 
     def name_tree(self, name: str) -> None:
-        """Let the log name a received tree in place of the one that was not to be trusted."""
         self._end_writes()
         self._storage.log.name_tree(name)
 
     def applied(self, index: int, size: int) -> None:
-        """An entry of this many bytes was applied."""
         machine = self.replica.machine
         self._checkpointer.applied(index, size, machine.data_bytes)
         self.replica.measurements.applied(machine)
 
     def answer_command(self, word: str) -> bytes | Slices:
-        """Return what a four-letter word is answered with."""
-        # `coord status` needs the first, and clients that may only read here the second.
+        # `coord status` needs `tell`, and read-only clients need `isro`.
         allowed = {"tell", "isro", *self.config.four_letter_words}
         if allowed.isdisjoint((word, "*")):
             return refusal(word)
@@ -201,11 +198,9 @@ class Server:
         return FAILED_ANSWER
 
     def warn(self, line: str) -> None:
-        """One line for the operator."""
         self.tell(Line(Level.WARNING, line))
 
     def tell(self, line: Line) -> None:
-        """Write a line to the log, as this replica's."""
         _tell(self.config.id, line)
 
     def _tell_event(self, line: Line) -> None:
@@ -217,47 +212,53 @@ class Server:
     async def run(self, signals: AsyncIterator[int]) -> None:
         """Serve until a signal comes; raises StartError, StopError."""
         try:
-            listeners = self._listeners()
-            admin, console_chores = self._admin(listeners)
-            admin += self._metrics()
-        except (CredentialError, ListenError) as error:
-            raise StartError(str(error)) from None
-        for line in self._storage.warnings:
-            self.warn(line)
-        try:
             async with trio.open_nursery() as nursery:
-                listeners.begin(nursery)
-                nursery.start_soon(self._end_on_signal, signals)
-                self._disk_space.look()
-                nursery.start_soon(self._begin_to_write_ahead)
-                nursery.start_soon(self._reporter.keep_looking_at_certificates)
-                for task in admin:
-                    nursery.start_soon(task)
-                await self.loop.run(self._started, self._chores(listeners, console_chores))
+                failure = await self._run_tasks(nursery, signals)
                 nursery.cancel_scope.cancel()
         except* (DamagedTree, StateDiffersError, OvertakenError) as group:
-            self._prepare_anew(_first(group))
+            self._prepare_rebuild(_first(group))
             raise
         finally:
             self._stop()
             self._storage.close()
             give_to_owner(self.config.data_dir)
+        if failure is not None:
+            raise StartError(str(failure))
 
-    async def _begin_to_write_ahead(self) -> None:
-        """Let the log do so once nobody goes back to a release that would not see it."""
+    async def _run_tasks(
+        self, nursery: trio.Nursery, signals: AsyncIterator[int]
+    ) -> Exception | None:
+        """Listen and serve. A failure to listen is returned, or the nursery would wrap it."""
+        try:
+            listeners = Listeners(self.config, self._poller, self.replica, self.warn, nursery)
+            admin, console_chores = self._admin(listeners)
+            admin += self._metrics()
+        except (CredentialError, ListenError, StartError) as error:
+            return error
+        for line in self._storage.warnings:
+            self.warn(line)
+        self._disk_space.look()
+        nursery.start_soon(self._end_on_signal, signals)
+        for task in (self._create_write_ahead_file, self._reporter.watch_certificates, *admin):
+            nursery.start_soon(task)
+        await self.loop.run(self._started, self._chores(listeners, console_chores))
+        return None
+
+    async def _create_write_ahead_file(self) -> None:
+        """Create the write-ahead file once the format level rules out releases that ignore it."""
         wait_s = 0.1
         while True:
             await trio.sleep(wait_s)
             wait_s = min(2 * wait_s, 10)
             level = self.replica.machine.settings.format_level
             if self.replica.applied.index and level >= SEVENTH_RULES:
-                with suppress(StorageError):  # a full disk can do without, too
+                with suppress(StorageError):  # a full disk does without it
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return
 
     def _end_writes(self) -> None:
-        """Wait until no write of the log is under way."""
-        for writer in self._writers:
+        """Wait until no log write is in flight."""
+        for writer in self._log_writers:
             writer.run(lambda: None)
 
     def _chores(self, listeners: Listeners, further: tuple[Chore, ...]) -> Chores:
@@ -278,17 +279,16 @@ class Server:
         system, others = membership.system, set(membership.other_voters)
         return system.is_election_quorum(others) and system.is_replication_quorum(others)
 
-    def _prepare_anew(self, fault: Exception) -> None:
-        """Note durably what the next start needs: a crash from now on does not undo it."""
+    def _prepare_rebuild(self, fault: Exception) -> None:
+        """Store what the next start needs, so that a crash cannot lose it."""
         self._end_writes()
         if isinstance(fault, OvertakenError):
             self.warn(f"{fault}; it begins anew with a later one")
-            self._storage.log.outrun(fault.newest + STARTS_SINCE)
+            self._storage.log.outrun(fault.newest + STARTS_SKIPPED)
         elif self.config.has_other_voters:
             self._storage.distrust_tree(str(fault))
 
     async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
-        """End in order; a leader hands over first, unless a second signal comes."""
         self._reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
         await hand_over(self.replica, self.loop.hurry, self.tell, signals)
         self.loop.stop()
@@ -299,14 +299,14 @@ class Server:
         for line in doubts(self.config.data_dir, os.environ):
             self.warn(line)
         self._load_rest()
-        # What lives now lives to the end: the collector need not look at it again and again.
+        # What exists now lives until the end, so the collector need not scan it again.
         gc.collect()
         gc.freeze()
         gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
 
     def _load_rest(self) -> None:
-        """Load all that is needed later: during an upgrade the package is gone, or another one."""
-        with suppress(ImportError, OSError):  # then the answer that needs it fails, and says why
+        """Load everything that is needed later, because an upgrade may replace the package."""
+        with suppress(ImportError, OSError):  # the answer that needs it will report this
             for name in LATE_IMPORTS:
                 import_module(name)
             if self.config.admin_address is not None:
@@ -320,33 +320,25 @@ class Server:
         addresses = [config.listen, config.tls_client_address]
         clients = " and ".join(str(address) for address in addresses if address is not None)
         where = f"clients at {clients}, data in {config.data_dir}"
-        if self._began_empty:  # to be seen where another one was meant, or its volume is missing
+        if self._began_empty:  # this reveals a wrong path or a missing volume
             where += ", an empty folder"
-        self.tell(Line(Level.INFO, f"started, {where} ({_build()})"))
+        build = "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
+        self.tell(Line(Level.INFO, f"started, {where} ({build})"))
         if NOT_COMPILED:
-            self.tell(
-                Line(
-                    Level.WARNING,
-                    f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to"
-                    " twice the processor time: install a C compiler and Python's headers (on"
-                    " Debian: gcc libc6-dev python3-dev), then coord again",
-                )
+            self.warn(
+                f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to"
+                " twice the processor time: install a C compiler and Python's headers (on"
+                " Debian: gcc libc6-dev python3-dev), then coord again"
             )
 
     def _stop(self) -> None:
-        """Let go of all but the storage."""
-        self._poller.close_sockets(kept=(*self._writers, self._flusher))
+        """Close everything but the storage."""
+        self._poller.close_sockets(kept=(*self._log_writers, self._tree_writer))
         self.backups.end()
         self._checkpointer.stop()
-        for writer in (*self._writers, self._flusher):
+        for writer in (*self._log_writers, self._tree_writer):
             writer.close()
         self._poller.close()
-
-    def _listeners(self) -> Listeners:
-        """Listen to clients and other replicas; raises CredentialError, ListenError."""
-        made = Listeners(self.config, self._poller, self.replica, self.warn)
-        made.open()
-        return made
 
     def _admin(self, listeners: Listeners) -> tuple[list[Task], tuple[Chore, ...]]:
         """Return the task and the chores for the admin address; imported only if there is one."""
@@ -391,7 +383,6 @@ class Server:
         return 1.0
 
     def _metrics(self) -> list[Task]:
-        """What answers at the address for metrics alone."""
         address = self.config.metrics_address
         if address is None:
             return []
@@ -426,7 +417,7 @@ class Server:
 
 
 Join = Callable[[Config], Awaitable[Config]]
-"""Asks a running ensemble for its members, and adds them."""
+"""Asks a running ensemble for its members, and adds them to the configuration."""
 
 
 async def run(config: Config, join: Join | None = None) -> None:
@@ -444,22 +435,19 @@ async def run(config: Config, join: Join | None = None) -> None:
             fault = await _serve(config, join, service_manager, signals, suspects=bool(fault))
             if not fault:
                 return
-            gc.unfreeze()  # what lived as long as that replica
+            gc.unfreeze()  # let the collector free the old replica
     raise StopError(fault)
 
 
 def _tell(replica: int, line: Line) -> None:
-    """Write a line to the log, as this replica's."""
     LOG.log(line.level, "%s", line.text, extra={"replica": replica})
 
 
 def _warn(replica: int, text: str) -> None:
-    """Write a warning to the log, as this replica's."""
     _tell(replica, Line(Level.WARNING, text))
 
 
 def _audit(replica: int, entry: Entry) -> None:
-    """Write an entry of the audit log, as this replica's."""
     AUDIT_LOG.info("%s", entry, extra={"replica": replica, "audit": entry})
 
 
@@ -471,7 +459,7 @@ async def _serve(
     *,
     suspects: bool,
 ) -> str:
-    """Run one replica to its end; why it must begin anew without what is damaged, or ""."""
+    """Run one replica to its end. Return the fault for which it must be rebuilt, or ""."""
     storage = _open_folder(config, suspects=suspects)
     if join is not None and config.join and storage.is_new:
         status = "waiting for the ensemble to join"
@@ -484,24 +472,19 @@ async def _serve(
     try:
         await _server(config, storage, service_manager).run(signals)
     except* RemovedError as group:
-        _warn(config.id, _sentence(group, config.data_dir))
+        _warn(config.id, _explained(_first(group), config.data_dir))
     except* (DamagedTree, DamagedEntry, StateDiffersError, OvertakenError) as group:
-        fault = _sentence(group, config.data_dir)
+        fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
             raise StopError(fault) from None
-    except* (
-        StorageError,
-        ForeignEnsembleError,
-        OutdatedFolderError,
-        NewerReleaseError,
-    ) as group:
-        raise StopError(_sentence(group, config.data_dir)) from None
+    except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
+        raise StopError(_explained(_first(group), config.data_dir)) from None
     return fault
 
 
 def _open_folder(config: Config, *, suspects: bool) -> Storage:
-    """Open the data folder; raises StartError where it cannot be used, StopError where it fails."""
+    """Raises StartError for an unsuitable folder, and StopError for a damaged one."""
     others = config.has_other_voters
     try:
         if config.is_alone:
@@ -519,10 +502,10 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
 
 
 def _go_on_alone(config: Config) -> None:
-    """Found a new ensemble where the file names no other replica, and no other has its data.
+    """Found a new ensemble if the file names no other replica and all others lost their data.
 
-    Either alone may be a mistake: a file that is made while names are not known, or volumes that
-    are not mounted.
+    Either condition alone may be a mistake: a file that was generated while names did not resolve,
+    or volumes that are not mounted.
     """
     kept = rescue_last_disk(config.data_dir)
     if kept is not None:
@@ -534,7 +517,7 @@ def _go_on_alone(config: Config) -> None:
 
 
 def _server(config: Config, storage: Storage, service_manager: ServiceManager) -> Server:
-    """Build a replica; a tree that turns out to be damaged is not used again."""
+    """Build the server. Mark a damaged tree, so that the next attempt fetches a snapshot."""
     try:
         return Server(config, storage, service_manager)
     except (StorageError, NewerReleaseError) as fault:
@@ -545,13 +528,9 @@ def _server(config: Config, storage: Storage, service_manager: ServiceManager) -
 
 
 def _first(group: BaseExceptionGroup[E]) -> E:
-    """The first of the exceptions; nurseries put groups into groups."""
+    """Return the first exception in nested groups."""
     first = group.exceptions[0]
     return _first(first) if isinstance(first, BaseExceptionGroup) else first
-
-
-def _sentence(group: BaseExceptionGroup[Exception], data_dir: Path) -> str:
-    return _explained(_first(group), data_dir)
 
 
 def _explained(fault: Exception, data_dir: Path) -> str:
@@ -564,7 +543,6 @@ def _explained(fault: Exception, data_dir: Path) -> str:
 
 
 def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
-    """What the file says, as far as it is for the replica."""
     return ReplicaSettings(
         node=NodeSettings(
             id=config.id,
@@ -599,7 +577,6 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
 
 
 def _recovered_from(storage: Storage) -> RecoveredState:
-    """What the replica goes on with."""
     return RecoveredState(
         start=storage.log.start,
         log=storage.log,
@@ -612,7 +589,7 @@ def _recovered_from(storage: Storage) -> RecoveredState:
 
 
 def _genesis(config: Config) -> Settings:
-    """The replicated settings that this replica would found an ensemble with."""
+    """The replicated settings with which this replica would found an ensemble."""
     return Settings(
         format_level=FORMAT_LEVEL,
         password_key=secrets.token_bytes(32),
@@ -631,22 +608,15 @@ def _chance(seed: int) -> Callable[[int, int], int]:
     return random.Random(seed).randint
 
 
-def _build() -> str:
-    """Which build runs in this process; a compiled method is no function of Python's."""
-    return "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
-
-
 def _of_build(name: str) -> str:
     record = Path(__file__).with_name(name)
     return record.read_text(encoding="utf-8").strip() if record.is_file() else ""
 
 
 COMMIT: Final = _of_build("commit.txt")
-"""Of which this build is, if the build knew. It is read as the process starts: what is installed
-later does not run yet.
-"""
+"""Read at the start, so that it names the running code even after an upgrade; "" if unknown."""
 NOT_COMPILED: Final = _of_build("not_compiled.txt")
-"""Why this build could not compile; "": it could, or was told not to."""
+"""Why the build could not compile; "" if it did, or was told not to."""
 
 
 def _environment() -> tuple[tuple[str, str], ...]:

@@ -1,7 +1,7 @@
-"""What a replica answers over HTTP: ZooKeeper's admin commands, metrics, health.
+"""The pages of the admin address: ZooKeeper's admin commands, metrics and health.
 
 The commands have the names and fields of ZooKeeper's AdminServer (server/admin/Commands.java), as
-far as there is something here that they can mean.
+far as coord has a counterpart.
 """
 
 import json
@@ -13,7 +13,7 @@ import attrs
 
 from coord.consensus.configuration import EnsembleMember
 from coord.operations.slices import SLICE_NAMES
-from coord.status.four_letter_words import BUILT_ON, VERSION, figures
+from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, figures
 from coord.status.metrics import metrics
 from coord.status.status import ConnectionStatus, Listing, Status
 
@@ -26,25 +26,18 @@ PLACES: Final = (
     ("/metrics", "Metrics, for Prometheus"),
     ("/health", "Health"),
 )
-"""What `/` leads to."""
 INDENTED_MAX: Final = 64 << 10
 PATHS_BYTES_MAX: Final = 1 << 20
-"""A command that lists paths is cut off after so much of them, or after SLICE_NAMES."""
-_FULL_VERSION: Final = f"{VERSION}, built on {BUILT_ON}"
+"""A list of paths is cut off after this many bytes, or after SLICE_NAMES paths."""
 
 
 @attrs.frozen
 class AdminRequest:
-    """One HTTP request."""
-
     path: str
-    """Without the query."""
     query: str = ""
-    """What follows the question mark."""
     authorization: bytes = b""
-    """Value of the header of that name."""
     is_probe: bool = False
-    """Whether only the status is wanted, as by OPTIONS: no figures are reset."""
+    """Whether only the status is wanted, as with OPTIONS. A probe resets no figures."""
     body: bytes | None = None
     """None unless it is a POST."""
     content_type: str = ""
@@ -57,20 +50,15 @@ class AdminRequest:
 
 @attrs.frozen
 class Page:
-    """What goes out for one request."""
+    """One HTTP response."""
 
     status: int
-    """HTTP status code."""
     content_type: str
-    """Value of the header of that name."""
     body: bytes
-    """The content."""
     headers: tuple[tuple[str, str], ...] = ()
-    """Other headers."""
 
 
 def page(path: str, status: Status) -> Page:
-    """Answer a GET of this path, without its query."""
     if path == "/":
         links = "".join(f'<li><a href="{place}">{what}</a></li>\n' for place, what in PLACES)
         return Page(200, HTML, f"<title>coord</title>\n<ul>\n{links}</ul>\n".encode())
@@ -87,7 +75,7 @@ def page(path: str, status: Status) -> Page:
 
 
 def _json(content: dict[str, Any]) -> bytes:
-    """Indent what people may read: with an indent, `json` takes ten times as long."""
+    """Indent only short answers, because `json` takes ten times as long with an indent."""
     text = json.dumps(content)
     if len(text) <= INDENTED_MAX:
         text = json.dumps(content, indent=2)
@@ -95,16 +83,13 @@ def _json(content: dict[str, Any]) -> bytes:
 
 
 def _command(word: str, status: Status) -> dict[str, Any]:
-    """As in ZooKeeper, what is wrong stands in the field `error` of a response with status 200."""
+    """Like ZooKeeper, report errors in the field `error` of a response with status 200."""
     name = ALIASES.get(word, word)
     command = COMMANDS.get(name)
     if command is None:
         return {"command": word, "error": f"Unknown command: {word}"}
     if status.mode == "looking" and name not in _WITHOUT_LEADER:
-        return {
-            "command": name,
-            "error": "This ZooKeeper instance is not currently serving requests",
-        }
+        return {"command": name, "error": NOT_SERVING.strip()}
     return {**command(status), "command": name, "error": None}
 
 
@@ -140,7 +125,6 @@ def _connection(connection: ConnectionStatus) -> dict[str, Any]:
 
 
 def _dump(status: Status) -> dict[str, Any]:
-    """The ephemeral nodes by session."""
     pairs, is_cut_off = _first(status.ephemerals())
     owned: dict[str, list[str]] = {}
     for session, path in pairs:
@@ -149,7 +133,7 @@ def _dump(status: Status) -> dict[str, Any]:
 
 
 def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:
-    """Return sessions with a path each, as many as hold nobody up; whether there may be more."""
+    """Return the first pairs of a session and a path, and whether the list was cut off."""
     pairs: list[tuple[int, str]] = []
     left, left_bytes = SLICE_NAMES, PATHS_BYTES_MAX
     with closing(listing):
@@ -190,19 +174,18 @@ def _hash(status: Status) -> dict[str, Any]:
     digests = status.measurements.digests
     return {
         "digests": [
-            {"zxid": zxid, "digest": digest, "digest_version": 0}  # none of ZooKeeper's
+            {"zxid": zxid, "digest": digest, "digest_version": 0}  # not a ZooKeeper digest
             for zxid, digest in digests
         ]
     }
 
 
 def _members(status: Status) -> dict[int, EnsembleMember]:
-    known = status.configuration
-    return {} if known is None else {member.id: member for member in known.members}
+    return {member.id: member for member in status.members}
 
 
 def _observers(status: Status) -> dict[str, Any]:
-    """Those that are in step with this leader; a follower knows of none."""
+    """List the observers that are in step. Only the leader knows them."""
     members = _members(status)
     observers = [peer.replica for peer in status.peers if peer.is_in_step and not peer.is_voter]
     return {
@@ -216,7 +199,7 @@ def _observers(status: Status) -> dict[str, Any]:
 
 
 def _voting_view(status: Status) -> dict[str, Any]:
-    """The voters; one address of each serves for elections and all else."""
+    """List the voters. coord uses one address for elections and replication."""
     voters = status.votes.configured if status.mode != "standalone" else ()
     return {
         "current_config": {
@@ -226,7 +209,7 @@ def _voting_view(status: Status) -> dict[str, Any]:
                 "client_address": member.client_address,
                 "learner_type": "participant",
             }
-            for member in _members(status).values()
+            for member in status.members
             if member.id in voters
         }
     }
@@ -250,26 +233,14 @@ def _zabstate(status: Status) -> dict[str, Any]:
     }
 
 
-def _environment(status: Status) -> dict[str, Any]:
-    return {"zookeeper.version": _FULL_VERSION, **dict(status.environment)}
-
-
 def _leader(status: Status) -> dict[str, Any]:
     return {"is_leader": status.leader == status.replica_id, "leader_id": status.leader}
-
-
-def _monitor(status: Status) -> dict[str, Any]:
-    return dict(figures(status))
-
-
-def _stats(status: Status) -> dict[str, Any]:
-    return {**_server_stats(status), **_connections(status)}
 
 
 def _server_stats(status: Status) -> dict[str, Any]:
     least, mean, greatest = status.recent_latency_ms
     return {
-        "version": _FULL_VERSION,
+        "version": FULL_VERSION,
         "read_only": status.mode == "read-only",
         "server_stats": {
             "packets_sent": status.recent.sent,
@@ -310,16 +281,16 @@ COMMANDS: Final[dict[str, Callable[[Status], dict[str, Any]]]] = {
     "connections": _connections,
     "dirs": _dirs,
     "dump": _dump,
-    "environment": _environment,
+    "environment": lambda status: {"zookeeper.version": FULL_VERSION, **dict(status.environment)},
     "hash": _hash,
     "is_read_only": lambda status: {"read_only": status.mode == "read-only"},
     "leader": _leader,
-    "monitor": _monitor,
+    "monitor": lambda status: dict(figures(status)),
     "observers": _observers,
     "ruok": lambda _status: {},
     "server_stats": _server_stats,
     "stat_reset": lambda _status: {},
-    "stats": _stats,
+    "stats": lambda status: _server_stats(status) | _connections(status),
     "voting_view": _voting_view,
     "watch_summary": _watch_summary,
     "watches": _watches,
@@ -359,4 +330,4 @@ _WITHOUT_LEADER: Final = frozenset(
         "zabstate",
     }
 )
-"""What a replica answers that serves nobody."""
+"""The commands that work without a leader."""

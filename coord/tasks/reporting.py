@@ -165,7 +165,7 @@ class Reporter:
             )
         return min(LOOK_EVERY_S, self._service_manager.beat_s / IDLE_TIMES or LOOK_EVERY_S)
 
-    async def keep_looking_at_certificates(self) -> None:
+    async def watch_certificates(self) -> None:
         """Warn of present or coming trouble with the certificates, and log their changes."""
         files = self._config.tls
         if files is None:

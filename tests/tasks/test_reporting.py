@@ -78,7 +78,7 @@ async def test_certificates_that_end_or_change_are_told(
     tls = attrs.evolve(config("majority"), tls_certificate=certificate, tls_key=key)
     told, lines = trio.open_memory_channel[Line](1)
     reporter = Reporter(ServedEnsemble(2)[1].replica, tls, ServiceManager({}), told.send_nowait)
-    nursery.start_soon(reporter.keep_looking_at_certificates)
+    nursery.start_soon(reporter.watch_certificates)
     kept = "the previous certificates stay in use: tls_"
     for replace, words in (
         (lambda: None, f"tls_certificate = {certificate} ends at "),
