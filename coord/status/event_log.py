@@ -323,5 +323,5 @@ def _roster(configuration: Configuration) -> str:
 
 
 def _pause(gap_ms: int) -> Line:
-    text = f"this replica stood still for {gap_ms / 1000:.1f} s"
-    return Line(Level.WARNING, f"{text}: its process, machine or disk was paused")
+    cause = "its process, machine or disk was paused"
+    return Line(Level.WARNING, f"this replica stood still for {gap_ms / 1000:.1f} s: {cause}")
