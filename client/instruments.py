@@ -184,25 +184,25 @@ class Instruments(Instrument):
     def __bool__(self) -> bool:
         return bool(self._instruments)
 
-    def request(self, call: Call) -> None:
+    def request(self, call: Call) -> None:  # noqa: D102
         self._tell("request", call)
 
-    def reply(self, call: Call, error: int | None, seconds: float) -> None:
+    def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
         self._tell("reply", call, error, seconds)
 
-    def watch(self, kind: EventType, path: str) -> None:
+    def watch(self, kind: EventType, path: str) -> None:  # noqa: D102
         self._tell("watch", kind, path)
 
-    def state(self, state: State) -> None:
+    def state(self, state: State) -> None:  # noqa: D102
         self._tell("state", state)
 
-    def lock_waited(self, path: str, token: int, seconds: float) -> None:
+    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
         self._tell("lock_waited", path, token, seconds)
 
-    def lock_held(self, path: str, token: int, seconds: float) -> None:
+    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
         self._tell("lock_held", path, token, seconds)
 
-    def lock_lost(self, path: str, token: int, reason: str) -> None:
+    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: D102
         self._tell("lock_lost", path, token, reason)
 
     def _tell(self, method: str, *arguments: object) -> None:
@@ -225,27 +225,27 @@ class LogInstrument(Instrument):
     def __init__(self, logger: logging.Logger | None = None) -> None:
         self._log = logger if logger is not None else LibraryLog()
 
-    def request(self, call: Call) -> None:
+    def request(self, call: Call) -> None:  # noqa: D102
         self._log.debug("#%d %s %s", call.number, call.opcode.name, call.path)
 
-    def reply(self, call: Call, error: int | None, seconds: float) -> None:
+    def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
         outcome = "given up" if error is None else f"error {error}" if error else "done"
         self._log.debug("#%d %s after %.1f ms", call.number, outcome, seconds * 1000)
 
-    def watch(self, kind: EventType, path: str) -> None:
+    def watch(self, kind: EventType, path: str) -> None:  # noqa: D102
         self._log.debug("%s %s", kind.name, path)
 
-    def state(self, state: State) -> None:
+    def state(self, state: State) -> None:  # noqa: D102
         level = logging.WARNING if state is State.EXPIRED else logging.INFO
         self._log.log(level, "%s", state.value)
 
-    def lock_waited(self, path: str, token: int, seconds: float) -> None:
+    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
         self._log.info("%s is held (token %d) after %.3f s", path, token, seconds)
 
-    def lock_held(self, path: str, token: int, seconds: float) -> None:
+    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
         self._log.info("%s is given back (token %d) after %.3f s", path, token, seconds)
 
-    def lock_lost(self, path: str, token: int, reason: str) -> None:
+    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: D102
         self._log.warning("%s is lost (token %d): %s", path, token, reason)
 
 
@@ -347,10 +347,10 @@ class CountingInstrument(Instrument):
             lock_losses=self._lock_losses,
         )
 
-    def request(self, call: Call) -> None:  # noqa: ARG002
+    def request(self, call: Call) -> None:  # noqa: ARG002, D102
         self._under_way += 1
 
-    def reply(self, call: Call, error: int | None, seconds: float) -> None:
+    def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
         self._under_way -= 1
         if error is None:
             self._given_up += 1
@@ -360,17 +360,17 @@ class CountingInstrument(Instrument):
         if error:
             self._errors[operation] += 1
 
-    def watch(self, kind: EventType, path: str) -> None:  # noqa: ARG002
+    def watch(self, kind: EventType, path: str) -> None:  # noqa: ARG002, D102
         self._events[kind.name.lower()] += 1
 
-    def state(self, state: State) -> None:
+    def state(self, state: State) -> None:  # noqa: D102
         self._states[state.name.lower()] += 1
 
-    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002
+    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
         self._lock_waits = self._lock_waits.plus(seconds)
 
-    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002
+    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
         self._lock_holds = self._lock_holds.plus(seconds)
 
-    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002
+    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002, D102
         self._lock_losses += 1

@@ -38,7 +38,7 @@ class OpenTelemetryInstrument(Instrument):
         self._spans: dict[Call, Span] = {}
         """The spans of the requests in flight; `reply` removes each."""
 
-    def request(self, call: Call) -> None:
+    def request(self, call: Call) -> None:  # noqa: D102
         name = call.opcode.name.lower()
         self._spans[call] = self._tracer.start_span(
             f"coord {name}",
@@ -46,7 +46,7 @@ class OpenTelemetryInstrument(Instrument):
             attributes={"coord.operation": name, "coord.path": call.path},
         )
 
-    def reply(self, call: Call, error: int | None, seconds: float) -> None:
+    def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
         span = self._spans.pop(call)
         attributes: dict[str, str | int] = {"coord.operation": call.opcode.name.lower()}
         if error is None:
@@ -58,17 +58,17 @@ class OpenTelemetryInstrument(Instrument):
         span.end()
         self._requests.record(seconds, attributes)
 
-    def watch(self, kind: EventType, path: str) -> None:  # noqa: ARG002
+    def watch(self, kind: EventType, path: str) -> None:  # noqa: ARG002, D102
         self._events.add(1, {"coord.event": kind.name.lower()})
 
-    def state(self, state: State) -> None:
+    def state(self, state: State) -> None:  # noqa: D102
         self._states.add(1, {"coord.state": state.value})
 
-    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002
+    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
         self._waits.record(seconds, {"coord.path": path})
 
-    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002
+    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
         self._holds.record(seconds, {"coord.path": path})
 
-    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002
+    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002, D102
         self._losses.add(1, {"coord.path": path})

@@ -19,6 +19,7 @@ _BOOT: Final = getattr(_time, "CLOCK_BOOTTIME", getattr(_time, "CLOCK_MONOTONIC"
 
 
 def monotonic() -> float:
+    """Return seconds since an arbitrary moment, for timeouts."""
     seconds: float = _time.perf_counter()
     return seconds
 

@@ -130,6 +130,7 @@ class Config:
 
     @property
     def is_alone(self) -> bool:
+        """Whether the file names no other replica, and joins no ensemble."""
         return len(self.replicas) == 1 and not self.join
 
     @property
@@ -145,6 +146,7 @@ class Config:
 
     @property
     def own(self) -> ReplicaConfig:
+        """This replica's table in `replicas`."""
         return next(replica for replica in self.replicas if replica.id == self.id)
 
     @property
@@ -211,6 +213,7 @@ class Config:
 
     @property
     def tls(self) -> CredentialFiles | None:
+        """The certificate files; None without TLS."""
         if self.tls_certificate is None or self.tls_key is None:
             return None
         return CredentialFiles(
@@ -219,18 +222,22 @@ class Config:
 
     @property
     def has_tls_peers(self) -> bool:
+        """Whether links may use TLS, with certificates on both sides."""
         return self.tls_authority is not None
 
     @property
     def takes_plain_peers(self) -> bool:
+        """Whether this replica accepts links without TLS."""
         return not self.has_tls_peers or self.tls_peers in ("accept", "want")
 
     @property
     def dials_in_clear(self) -> bool:
+        """Whether this replica dials without TLS."""
         return not self.has_tls_peers or self.tls_peers == "accept"
 
     @property
     def voters(self) -> tuple[int, ...]:
+        """The voters' ids, ascending."""
         return tuple(sorted(item.id for item in self.replicas if item.role == "voter"))
 
     @property

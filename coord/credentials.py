@@ -61,15 +61,19 @@ class CredentialFiles:
 
     @property
     def paths(self) -> tuple[Path | None, ...]:
+        """The three files."""
         return (self.certificate, self.key, self.authority)
 
     @property
     def stamps(self) -> list[tuple[int, ...]]:
+        """A value that changes when a file changes."""
         return stamps(self.paths)
 
 
 @frozen
 class Contexts:
+    """One TLS context for each kind of connection."""
+
     client_listener: ssl.SSLContext
     peer_listener: ssl.SSLContext
     peer_dialer: ssl.SSLContext

@@ -120,6 +120,7 @@ async def look_up(host: str) -> tuple[str, ...]:
 
 
 def look_up_blocking(host: str) -> tuple[str, ...]:
+    """Like `look_up`, but outside Trio."""
     if _is_address(host):
         return (host,)
     asked, over = _begin(host), threading.Event()
@@ -150,6 +151,7 @@ def in_use() -> dict[str, tuple[str, ...]]:
 
 
 def forget() -> None:
+    """Forget all names and their addresses."""
     _last.clear()
     _newest.clear()
 

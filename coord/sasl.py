@@ -48,6 +48,8 @@ class KeytabError(Exception):
 
 
 class DigestLogin(Login):
+    """One client's login with a password."""
+
     def __init__(self, passwords: Mapping[str, str], nonce: str) -> None:
         """`passwords` maps users to their passwords. `nonce` must be new."""
         self._passwords = passwords
@@ -79,6 +81,8 @@ class DigestLogin(Login):
 
 
 class TicketLogin(Login):
+    """One client's login with a Kerberos ticket."""
+
     def __init__(self, context: "gssapi.SecurityContext", form: str) -> None:
         """`form` is one of `NAMES`."""
         self._context = context

@@ -160,15 +160,19 @@ class Server:
     # ------------------------------------------------------------------------ Driver of the replica
 
     def now_ms(self) -> int:
+        """Return the milliseconds since boot."""
         return clock_ms()
 
     def wall_ms(self) -> int:
+        """Return the Unix time in milliseconds."""
         return time.time_ns() // 1_000_000
 
     def send(self) -> None:
+        """Send all pending output."""
         self._poller.flush_all()
 
     def install(self) -> Store:
+        """Switch to the tree that the log names now."""
         self._checkpointer.install()
         index = self._storage.tree.point.index
         text = f"received a snapshot: the state after entry {index}; clients have to connect again"
@@ -176,15 +180,18 @@ class Server:
         return self._storage.tree
 
     def name_tree(self, name: str) -> None:
+        """Have the log name a received tree in place of the distrusted one."""
         self._end_writes()
         self._storage.log.name_tree(name)
 
     def applied(self, index: int, size: int) -> None:
+        """Count an applied entry of `size` bytes."""
         machine = self.replica.machine
         self._checkpointer.applied(index, size, machine.data_bytes)
         self.replica.measurements.applied(machine)
 
     def answer_command(self, word: str) -> bytes | Slices:
+        """Answer a four-letter word."""
         # `coord status` needs `tell`, and read-only clients need `isro`.
         allowed = {"tell", "isro", *self.config.four_letter_words}
         if allowed.isdisjoint((word, "*")):
@@ -198,9 +205,11 @@ class Server:
         return FAILED_ANSWER
 
     def warn(self, line: str) -> None:
+        """Log a warning."""
         self.tell(Line(Level.WARNING, line))
 
     def tell(self, line: Line) -> None:
+        """Log a line under this replica's id."""
         _tell(self.config.id, line)
 
     def _tell_event(self, line: Line) -> None:

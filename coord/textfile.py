@@ -38,6 +38,7 @@ def read_text(path: Path) -> str:
 
 
 def read_toml(path: Path) -> dict[str, Any]:
+    """Read a TOML file; raises OSError, or ValueError with the line of the fault."""
     return toml_of(read_text(path))
 
 
@@ -54,6 +55,7 @@ def toml_of(text: str) -> dict[str, Any]:
 
 
 def decoded(data: bytes, first_line: int = 1) -> str:
+    """Decode a text's bytes, as `read_text` does."""
     encoding = next((name for mark, name in _WIDE.items() if data.startswith(mark)), "utf-8-sig")
     try:
         text = data.decode(encoding)

@@ -50,6 +50,8 @@ METRICS_PORT: Final = "7000"
 
 @frozen
 class ZooCfg:
+    """A translated zoo.cfg, with its unused keys and its faults."""
+
     settings: dict[str, Any]
     """The settings as coord's TOML file would hold them."""
     unused: list[str]

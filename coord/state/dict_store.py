@@ -1,5 +1,7 @@
 """A store in dictionaries: for tests, the simulation and the test kit."""
 
+# ruff: noqa: D102  (the base class describes the methods)
+
 from collections.abc import Generator, Iterator
 
 from coord.state.paths import child_of

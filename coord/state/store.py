@@ -12,6 +12,8 @@ Rules
    collide with the keys of rows.
 """
 
+# ruff: noqa: D102  (the base class describes the methods)
+
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterator
 from enum import IntEnum

@@ -33,6 +33,8 @@ PATHS_BYTES_MAX: Final = 1 << 20
 
 @attrs.frozen
 class AdminRequest:
+    """One HTTP request."""
+
     path: str
     query: str = ""
     authorization: bytes = b""
@@ -59,6 +61,7 @@ class Page:
 
 
 def page(path: str, status: Status) -> Page:
+    """Answer a GET of this path."""
     if path == "/":
         links = "".join(f'<li><a href="{place}">{what}</a></li>\n' for place, what in PLACES)
         return Page(200, HTML, f"<title>coord</title>\n<ul>\n{links}</ul>\n".encode())

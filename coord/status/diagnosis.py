@@ -1,7 +1,7 @@
-"""What an operator needs to know of an ensemble: what is wrong, what still works, what to do.
+"""Diagnoses an ensemble for its operator: what is wrong, what still works, what to do.
 
-Given is what each replica says of itself (`coord.cli.servers.monitor`), or why it says nothing. An
-older replica says less: what it leaves out is concluded from the others.
+The input has one row per replica: its answer to `tell` (`coord.cli.servers.monitor`), or why it
+gave none. An older release reports less, and the rest is inferred from the other rows.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,33 +12,30 @@ from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 
 WELL: Final = 0
-"""Every replica that was asked serves, every vote counts, and there is room on the disks."""
+"""Every replica that was asked serves, every voter counts, and the disks have room."""
 NOT_SERVING: Final = 1
 """A replica does not answer, or has no leader that a quorum confirms."""
 DISK_FULL: Final = 3
-"""A replica refuses writes that take room."""
+"""A replica refuses writes that need disk space."""
 VOTE_LOST: Final = 4
-"""A voter does not count: it is away or cut off, its disk hangs, or it has lost its disk.
-
-Or a replica has lost files of its data folder, and would not start again as it is."""
+"""A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
+lost files of its data folder, and could not restart."""
 
 Row = Mapping[str, str]
-"""What a replica says, by names without `zk_`; or its `fault`."""
+"""A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
 
 
 @frozen
 class Diagnosis:
-    """What is said of an ensemble."""
+    """The result of `diagnose`."""
 
     exit_status: int
-    """One of the above: the first of them that fits."""
+    """The first of NOT_SERVING, DISK_FULL and VOTE_LOST that applies; else WELL."""
     findings: tuple[str, ...]
-    """Sentences: what works or does not, then what to do."""
-
     def status_for(self, asked: int, *, strict: bool = False) -> int:
-        """Return the exit status for who has asked so many replicas.
+        """Return the exit status for a command that has asked this many replicas.
 
-        Of a single one a health check wants to know whether to restart it: others do not count.
+        A health check of one replica only decides whether to restart it, so others do not count.
         """
         if strict or asked > 1:
             return self.exit_status
@@ -46,7 +43,7 @@ class Diagnosis:
 
 
 def diagnose(rows: Sequence[Row]) -> Diagnosis:
-    """Say how an ensemble is."""
+    """Diagnose an ensemble from its replicas' rows."""
     told = [row for row in rows if "coord_replica" in row]
     if not told:
         strangers = any("fault" not in row for row in rows)
@@ -58,7 +55,7 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     hanging = _hanging(told)
     up -= hanging
     absent = set() if system is None else set(system.members) - up - voteless
-    if system is None:  # nothing is founded, and they say what that lacks
+    if system is None:  # not founded yet: the replicas say what is missing
         findings = sorted({row["coord_missing"] for row in told if row.get("coord_missing")})
     else:
         findings = _abilities(rows, system, up, voteless)
@@ -85,7 +82,7 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
 
 
 def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
-    """Say what is wrong with one replica."""
+    """Yield the warnings about one replica."""
     address = row["address"]
     if "fault" in row:
         who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
@@ -97,11 +94,11 @@ def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
 
 
 def releases(rows: Sequence[Row]) -> str:
-    """Say which release runs where, as while an ensemble is upgraded; "": everywhere the same."""
+    """Say which release runs where; "" if all run the same."""
     running: dict[str, list[int]] = {}
     for row in rows:
         if "coord_replica" in row:
-            commit = row.get("coord_commit") or "an unknown commit"  # older ones do not tell it
+            commit = row.get("coord_commit") or "an unknown commit"  # older releases omit it
             running.setdefault(commit, []).append(int(row["coord_replica"]))
     where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
     return f"releases differ: {'; '.join(where)}" if len(where) > 1 else ""
@@ -121,13 +118,13 @@ def leader_of(rows: Sequence[Row]) -> int:
 
 
 def known_as(silent: Row, rows: Sequence[Row]) -> int:
-    """Return the id of a replica that does not answer, by its address; 0 when nobody knows it."""
+    """Return the id of a silent replica, found by its address; 0 if nobody knows it."""
     known = (member for member, place in members_of(rows).items() if place == silent["address"])
     return next(known, 0)
 
 
 def members_of(rows: Sequence[Row]) -> dict[int, str]:
-    """Return each member's client address, by the newest log that tells them; "": not known."""
+    """Return each member's client address, or "", from the newest log that lists them."""
     telling = [row for row in rows if any(key.startswith(CLIENT) for key in row)]
     return {
         int(key.removeprefix(CLIENT)): address
@@ -137,7 +134,7 @@ def members_of(rows: Sequence[Row]) -> dict[int, str]:
 
 
 def is_former(row: Row, rows: Sequence[Row]) -> bool:
-    """Whether a replica that answers was removed from the ensemble, and runs on."""
+    """Whether a replica still runs after its removal from the ensemble."""
     return _is_outside(row, rows) and bool(int(row.get("coord_ensemble", "0"), 16))
 
 
@@ -147,9 +144,9 @@ def _is_outside(row: Row, rows: Sequence[Row]) -> bool:
 
 
 def _left_out(rows: Sequence[Row]) -> str:
-    """Say which members were not asked, and who is silent and none of them; "": all is well.
+    """Name the members that were not asked, and the silent addresses of no member.
 
-    Who asks a single replica means that one.
+    If only one replica was asked, that was deliberate.
     """
     members = members_of(rows)
     if not members or len(rows) == 1:
@@ -187,7 +184,7 @@ def _refuses(row: Row) -> bool:
 
 
 def _cure(told: Sequence[Row]) -> str:
-    """Say what gives room again; the log is as long without znodes that were deleted."""
+    """Say how to free space. Deleting znodes does not shorten the log."""
     if logs := sorted(int(row["coord_replica"]) for row in told if _lacks_room_for_log(row)):
         return f"make room on the log's own volume at {named(logs)}"
     return "delete znodes, or make room on the volume"
@@ -198,23 +195,20 @@ def _lacks_room_for_log(row: Row) -> bool:
 
 
 def newest_of(told: Sequence[Row]) -> Row:
-    """Return what the replica says whose log knows most, or would win an election."""
+    """Return the row of the replica with the most advanced log."""
     places = ("coord_commit_index", "coord_adopted_epoch", "coord_last_index")
     return max(told, key=lambda row: [int(row.get(place, "0")) for place in places])
 
 
 def needed(row: Row) -> QuorumSystem:
-    """Return the system whose quorums are needed by a replica's log; raises QuorumError.
-
-    While the ensemble changes, that is one of each of two systems.
-    """
+    """Return the quorum system in force at a replica, joint during a change; raises QuorumError."""
     whole = f"{row.get('coord_voters', '')}: {row.get('coord_quorums', '')}"
     told = [each.partition(": ") for each in row.get("coord_needed", whole).split("; ")]
     return joint([parse(text, map(int, voters.split())) for voters, _, text in told])
 
 
 def _system(newest: Row) -> QuorumSystem | None:
-    """The quorum system by the newest of the logs; None where it is told in unknown words."""
+    """Return `needed(newest)`, or None if this release cannot parse it."""
     try:
         return needed(newest)
     except QuorumError:
@@ -222,7 +216,6 @@ def _system(newest: Row) -> QuorumSystem | None:
 
 
 def _hanging(told: Sequence[Row]) -> set[int]:
-    """Those who answer, and store nothing."""
     return {int(row["coord_replica"]) for row in told if row.get("coord_disk_hangs") == "1"}
 
 
@@ -231,9 +224,10 @@ def _ids(row: Row, name: str) -> set[int]:
 
 
 def _votes(told: Sequence[Row], voters: set[int], silent: set[int]) -> tuple[set[int], set[int]]:
-    """The voters that count, by the leader, else by all together; and those without their vote.
+    """Return the voters that count, and those that have lost their vote.
 
-    `voters`: by the newest of the logs. Who is cut off may not know who votes by now.
+    The leader's view decides, if there is a leader. `voters` comes from the newest log, because a
+    replica that is cut off may have an outdated list.
     """
     leading = [row for row in told if _serves(row) and row.get("server_state") in LEADING]
     voteless = {replica for row in leading or told for replica in _ids(row, "coord_without_vote")}
@@ -243,14 +237,14 @@ def _votes(told: Sequence[Row], voters: set[int], silent: set[int]) -> tuple[set
     if not any("coord_counting" in row for row in leading):
         up |= {int(row["coord_replica"]) for row in told} - observing
     if not leading:
-        up -= silent  # nobody has asked them for long, perhaps
+        up -= silent  # the others' view of them may be outdated
     return up - voteless, voteless
 
 
 def _abilities(
     rows: Sequence[Row], system: QuorumSystem, up: set[int], voteless: set[int]
 ) -> list[str]:
-    """What works, what may stop it, and what would mend it."""
+    """Say what works, what may stop it, and how to repair that."""
     told = [row for row in rows if "coord_replica" in row]
     is_served = any(map(_serves, told))
     missing = shortage(system, up, voteless, has_leader=is_served)
@@ -270,14 +264,14 @@ def _abilities(
 
 
 def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:
-    """Those whose hosts refuse connections. One that says nothing may run behind a cut."""
+    """Return the replicas that refuse connections. A silent one may only be cut off."""
     refusing = [known_as(row, rows) for row in rows if "refused" in row.get("fault", "")]
     unplaced = {replica for replica in silent if not members_of(rows).get(replica)}
     return silent & set(refusing) | (unplaced if refusing.count(0) >= len(unplaced) else set())
 
 
 def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
-    """Who follows nobody while others do, and why that is."""
+    """Explain the replicas that have no leader while others do."""
     found: dict[str, list[int]] = {}
     for row in told:
         replica = int(row["coord_replica"])
@@ -289,7 +283,6 @@ def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
 
 
 def _working(system: QuorumSystem, up: set[int]) -> str:
-    """Say that all works, and how many more may fail."""
     borne = tolerance(LiveVoters(system, frozenset(up)))
     return f"writes and reads work: {borne if borne.led else 'the next failure may stop them'}"
 
@@ -318,7 +311,7 @@ SILENCE: Final = "no replica answers: start them, or look at the addresses"
 STRANGERS: Final = "who answers is no replica of coord, and says no more"
 
 CLIENT: Final = "coord_client_"
-"""What the names begin with under which replicas tell each other's addresses."""
+"""The prefix of the keys under which a replica lists the members' client addresses."""
 
 LEADING: Final = frozenset({"leader", "standalone"})
 

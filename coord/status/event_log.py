@@ -40,6 +40,8 @@ class Level(IntEnum):
 
 @frozen
 class Line:
+    """One line of the log."""
+
     level: Level
     text: str
     """A sentence without a full stop; "" if there is nothing to log."""
@@ -106,6 +108,8 @@ VOTELESS: Final = "its data folder is not the one with which it was admitted"
 
 
 class EventLog:
+    """Watches one replica, with a `Topic` for each subject."""
+
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._now_ms = self._started_ms = self._well_ms = -1
@@ -127,6 +131,7 @@ class EventLog:
         self._topics: defaultdict[object, Topic] = defaultdict(Topic)
 
     def look(self) -> list[Line]:
+        """Return the lines that are due."""
         now_ms = self._replica.now_ms
         if self._started_ms < 0:
             self._now_ms = self._started_ms = self._well_ms = now_ms
@@ -161,6 +166,7 @@ class EventLog:
 
     @property
     def summary(self) -> str:
+        """The replica's state in one sentence, for the service manager."""
         trouble = self._topics["writes"].told
         if trouble.level > Level.INFO:
             return trouble.text

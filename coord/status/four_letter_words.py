@@ -42,6 +42,7 @@ def answer(word: str, status: Status) -> bytes | Slices:
 
 
 def refusal(word: str) -> bytes:
+    """Return the answer to a word that is not allowed."""
     return f"{word} is not executed because it is not in the whitelist.\n".encode()
 
 

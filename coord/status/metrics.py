@@ -25,6 +25,7 @@ SPARE: Final = "How many more voters may fail before a quorum is missing; -1: it
 
 
 def metrics(status: Status) -> str:
+    """Return the page `/metrics`."""
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
     rows += [*_process(status.measurements.process()), *_durations(status), *_others(status)]

@@ -24,6 +24,8 @@ between two items."""
 
 @frozen
 class ConnectionStatus:
+    """One client connection."""
+
     address: str
     is_secure: bool
     queued: int
@@ -51,10 +53,12 @@ class ConnectionStatuses:
 
     @property
     def local_count(self) -> int:
+        """The number of connections with a local session."""
         return sum(each.is_local for each in self._connections)
 
     @property
     def syncing_count(self) -> int:
+        """The number of connections that wait for a sync."""
         return sum(each.sync is not None for each in self._connections)
 
 
@@ -103,6 +107,7 @@ class Peer:
 
     @property
     def is_in_step(self) -> bool:
+        """Whether it answers, and has adopted the leader's history."""
         return self.is_heard and self.stored >= 0
 
 
@@ -170,14 +175,17 @@ class Status:
 
     @property
     def members(self) -> tuple[EnsembleMember, ...]:
+        """The ensemble's members; none before the founding."""
         return () if self.configuration is None else self.configuration.members
 
     @property
     def ensemble(self) -> int:
+        """The ensemble's id; 0 before the founding."""
         return 0 if self.configuration is None else self.configuration.ensemble
 
     @property
     def quorums(self) -> str:
+        """The quorum system in force, as text."""
         return "" if self.configuration is None else self.configuration.quorums
 
     @property
@@ -187,6 +195,7 @@ class Status:
 
     @property
     def recent_latency_ms(self) -> tuple[int, float, int]:
+        """Like `latency_ms`, but since the last `srst`."""
         return _extremes(self.recent_writes)
 
 
@@ -205,6 +214,7 @@ def status_of(
     started_ms: int = 0,
     warnings: tuple[str, ...] = (),
 ) -> Status:
+    """Describe a replica as it is now."""
     node, clients, machine = replica.node, replica.clients, replica.machine
     return Status(
         replica_id=replica.id,

@@ -18,6 +18,7 @@ LOOK_EVERY_S: Final = 1.0
 
 
 def stored_addresses(folder: Path) -> dict[str, tuple[str, ...]]:
+    """Return the addresses in a data folder's file, by name."""
     with suppress(OSError, ValueError, AttributeError, TypeError):
         found = json.loads((folder / ADDRESSES).read_bytes())
         return {name: tuple(map(str, ips)) for name, ips in found.items()}
@@ -33,6 +34,7 @@ class AddressFile:
         self._writer = threading.Thread()
 
     def look(self) -> float:
+        """Write changed addresses in a thread, so that the loop does not wait for the flush."""
         # Sorted, because name servers rotate their answers.
         now = {name: sorted(ips) for name, ips in names.in_use().items()}
         if now != self._written and not self._writer.is_alive():

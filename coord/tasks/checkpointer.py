@@ -75,6 +75,7 @@ class Checkpointer:
             self._segment_after, self._segment_after_bytes = index, self.applied_bytes
 
     def log_is_durable(self, number: int) -> None:
+        """Record that the log writes up to this number are flushed."""
         self._durable_number = number
 
     @property
@@ -91,6 +92,7 @@ class Checkpointer:
 
     @property
     def configuration(self) -> bytes:
+        """The ensemble's configuration at the last checkpoint."""
         return self._storage.tree.configuration
 
     def trim_to(self, lowest_transfer: int | None = None) -> int:
@@ -217,8 +219,10 @@ class Checkpointer:
         self._replay_bytes = max(self._replay_bytes, CHECKPOINT_BYTES + 1)
 
     def receive(self) -> TreeImport:
+        """Begin to receive a snapshot into a new tree."""
         name, target = self._storage.begin_import()
         return TreeImport(name, target, self._writer, self._storage.discard)
 
     def discard(self, name: str) -> None:
+        """Remove a received tree that is not needed."""
         self._storage.discard(name)

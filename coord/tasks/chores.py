@@ -16,6 +16,8 @@ IDLE_MS_MAX: Final = 4000
 
 
 class Chores:
+    """A replica's chores, and when each is due."""
+
     def __init__(self, *chores: Chore) -> None:
         self._chores = chores
         self._due_ms = [0] * len(chores)
@@ -23,6 +25,7 @@ class Chores:
         self._next_ms = self._next_idle_ms = 0
 
     def do(self, now_ms: int, *, is_idle: bool) -> None:
+        """Run the chores that are due."""
         if now_ms < (self._next_idle_ms if is_idle else self._next_ms):
             return
         for place, due_ms in enumerate(self._idle_due_ms if is_idle else self._due_ms):

@@ -59,6 +59,7 @@ class ClientSocket:
 
     @property
     def is_secure(self) -> bool:
+        """Whether the client uses TLS."""
         return isinstance(self._socket, TlsSocket)
 
     def wake(self) -> None:
@@ -74,6 +75,7 @@ class ClientSocket:
         return count[0]
 
     def ready(self, events: int) -> None:
+        """Handle the socket's events."""
         if events & (READ | BROKEN) and not self.connection.paused:
             share_bytes = self._poller.share_bytes >> (2 if self._is_terse else 0)
             size = self._clients.long_requests.read_size(self.connection, share_bytes)

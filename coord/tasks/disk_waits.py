@@ -30,6 +30,8 @@ threads would make it busier."""
 
 
 class DiskWaits:
+    """Estimates the disk's speed and the loop's other work, from one log's writes."""
+
     __slots__ = ("_awaited_share", "_in_loop", "_usually_in_loop", "_write_ms", "_writes")
 
     def __init__(self) -> None:

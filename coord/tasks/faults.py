@@ -35,6 +35,7 @@ REMEMBERED_MAX: Final = 100
 
 
 def described(error: BaseException) -> str:
+    """Describe an internal error, with its place in the code."""
     calls = [
         f"{'/'.join(Path(call.filename).parts[-2:])}:{call.lineno}"
         for call in traceback.extract_tb(error.__traceback__)[-CALLS_TOLD:]
@@ -79,6 +80,7 @@ class Complaints:
         self._seen: dict[str, float] = {}
 
     def say(self, line: str) -> None:
+        """Log the warning, unless it was seen recently."""
         now = self._clock()
         last = self._seen.pop(line, None)
         self._seen[line] = now

@@ -95,6 +95,7 @@ class Listener:
         poller.add(sock.fileno(), self)
 
     def ready(self, _events: int) -> None:
+        """Accept the waiting callers."""
         for _ in range(ACCEPT_AT_ONCE):
             try:
                 accepted, address = self._socket.accept()
@@ -131,9 +132,10 @@ class Listener:
         self._spare = _open_spare()
 
     def flush(self) -> None:
-        pass
+        """Do nothing: a listener has no output."""
 
     def close(self) -> None:
+        """Stop listening."""
         self._poller.remove(self._socket.fileno())
         self._socket.close()
         os.close(self._spare)

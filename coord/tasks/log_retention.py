@@ -24,6 +24,8 @@ SEGMENT_BYTES: Final = 1 << 20
 
 
 class LogRetention:
+    """Tracks the newest entries in segments, which are given up whole."""
+
     def __init__(self, log_path: Path) -> None:
         self.given_up = 0
         """Lagging replicas get no entry up to this index from the log."""

@@ -56,14 +56,17 @@ class PeerSocket:
         self._events = READ
 
     def start(self, link: Link) -> None:
+        """Begin to receive for this link."""
         self.link = link
         self._poller.add(self._socket.fileno(), self, READ)
 
     @property
     def unsent_bytes(self) -> int:
+        """The bytes that the socket has not taken yet."""
         return self._send_buffer.unsent_bytes
 
     def send(self, frame: bytes) -> None:
+        """Queue one frame."""
         if self._closing or self._is_closed:
             return
         self._send_buffer.put(LENGTH.pack(len(frame)))
@@ -76,6 +79,7 @@ class PeerSocket:
         self._mark()
 
     def ready(self, events: int) -> None:
+        """Handle the socket's events."""
         if events & (READ | BROKEN):
             data = receive(self._socket)
             if data is None:
@@ -107,6 +111,7 @@ class PeerSocket:
             self.link.is_arriving = True
 
     def flush(self) -> None:
+        """Send the queued frames, and close if that was requested."""
         self._marked = False
         if self._is_closed:
             return

@@ -29,6 +29,8 @@ class Handler(Protocol):
 
 
 class Poller:
+    """One epoll, and the handler of each of its descriptors."""
+
     def __init__(self) -> None:
         self._readiness = open_readiness()
         self._handlers: dict[int, Handler] = {}
@@ -37,16 +39,20 @@ class Poller:
         """How much each ready client may be read, so that many clients make a round no longer."""
 
     def fileno(self) -> int:
+        """Return a descriptor that is readable when any handler is ready; -1 if none exists."""
         return self._readiness.fileno()
 
     def until_ready(self) -> Awaitable[None]:
+        """Let other tasks run until a handler is ready."""
         return until_ready(self._readiness)
 
     def add(self, descriptor: int, handler: Handler, events: int = READ) -> None:
+        """Watch a descriptor."""
         self._readiness.register(descriptor, events)
         self._handlers[descriptor] = handler
 
     def change(self, descriptor: int, events: int) -> None:
+        """Watch a descriptor for other events."""
         self._readiness.modify(descriptor, events)
 
     def remove(self, descriptor: int) -> None:
@@ -63,6 +69,7 @@ class Poller:
         return self._readiness.poll(seconds, EVENTS_MAX)
 
     def serve(self, ready: list[tuple[int, int]]) -> None:
+        """Pass each event to its handler."""
         handlers = self._handlers
         if ready:
             self.share_bytes = RECEIVE_BYTES // len(ready)
@@ -72,18 +79,21 @@ class Poller:
                 handler.ready(events)
 
     def flush_all(self) -> None:
+        """Flush all marked handlers."""
         while self._dirty:
             dirty, self._dirty = self._dirty, []
             for handler in dirty:
                 handler.flush()
 
     def close_sockets(self, kept: tuple[Handler, ...]) -> None:
+        """Close all handlers but the kept ones."""
         for handler in list(self._handlers.values()):
             if handler not in kept:
                 handler.close()
         self.flush_all()
 
     def close(self) -> None:
+        """Close the epoll."""
         self._readiness.close()
 
 
@@ -134,9 +144,11 @@ class SendBuffer:
 
     @property
     def part_count(self) -> int:
+        """The number of objects that hold the unsent bytes."""
         return len(self._parts)
 
     def put(self, data: bytes) -> None:
+        """Append bytes."""
         self._parts.append(data)
         self.unsent_bytes += len(data)
 
@@ -177,6 +189,7 @@ class SendBuffer:
         return parts[0]
 
     def drop(self) -> None:
+        """Discard the unsent bytes."""
         self._parts.clear()
         self.unsent_bytes = 0
 
@@ -201,6 +214,7 @@ class TlsSendBuffer(SendBuffer):
         """The bytes of the current frame that are not encrypted yet."""
 
     def send(self) -> bool:
+        """Encrypt and send, and return whether nothing is left. Raises OSError."""
         while self._tls.push():
             self.unsent_bytes -= self._encrypted_bytes
             self._encrypted_bytes = 0
@@ -230,4 +244,5 @@ class TlsSendBuffer(SendBuffer):
 
 
 def send_buffer_of(stream: Stream) -> SendBuffer:
+    """Return a send buffer for a plain or TLS stream."""
     return TlsSendBuffer(stream) if isinstance(stream, TlsSocket) else SendBuffer(stream)

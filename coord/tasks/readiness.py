@@ -30,18 +30,24 @@ class Readiness(Protocol):
     def fileno(self) -> int:
         """Return a descriptor that is readable while any is ready; -1: there is none."""
 
-    def register(self, descriptor: int, events: int, /) -> None: ...
+    def register(self, descriptor: int, events: int, /) -> None:
+        """Watch a descriptor."""
 
-    def modify(self, descriptor: int, events: int, /) -> None: ...
+    def modify(self, descriptor: int, events: int, /) -> None:
+        """Watch a descriptor for other events."""
 
-    def unregister(self, descriptor: int, /) -> None: ...
+    def unregister(self, descriptor: int, /) -> None:
+        """Stop watching a descriptor."""
 
-    def poll(self, seconds: float, most: int, /) -> list[tuple[int, int]]: ...
+    def poll(self, seconds: float, most: int, /) -> list[tuple[int, int]]:
+        """Wait up to `seconds`, and return the ready descriptors with their events."""
 
-    def close(self) -> None: ...
+    def close(self) -> None:
+        """Release the kernel's resources."""
 
 
 def open_readiness() -> Readiness:
+    """Return the best mechanism that this system has."""
     if hasattr(select, "epoll"):
         epoll: Readiness = select.epoll()
         return epoll
@@ -61,22 +67,26 @@ class SelectorReadiness:
         """The last descriptor of the previous poll that found too many."""
 
     def fileno(self) -> int:
+        """Return the kqueue's descriptor; poll and select have none."""
         try:
             return int(self._selector.fileno())  # type: ignore[attr-defined]
         except AttributeError:
             return -1
 
     def register(self, descriptor: int, events: int) -> None:
+        """Watch a descriptor."""
         wanted = selectors.EVENT_READ if events & READ else 0
         wanted |= selectors.EVENT_WRITE if events & WRITE else 0
         if wanted:
             self._selector.register(descriptor, wanted)
 
     def modify(self, descriptor: int, events: int) -> None:
+        """Watch a descriptor for other events."""
         self.unregister(descriptor)
         self.register(descriptor, events)
 
     def unregister(self, descriptor: int) -> None:
+        """Stop watching a descriptor."""
         if descriptor in self._selector.get_map():
             self._selector.unregister(descriptor)
 
@@ -94,6 +104,7 @@ class SelectorReadiness:
         return [(descriptor, ready[descriptor]) for descriptor in taken]
 
     def close(self) -> None:
+        """Release the kernel's resources."""
         self._selector.close()
 
 

@@ -110,6 +110,7 @@ class ReplicaLoop:
         return max(0, self._replica.due_ms - clock_ms())
 
     def stop(self) -> None:
+        """End `run`, from another task of the same thread."""
         self._is_stopping = True
         self._alarm.cancel()
 
@@ -153,6 +154,7 @@ class ReplicaLoop:
 
     @property
     def is_writing(self) -> bool:
+        """Whether a log write is in flight."""
         return bool(self._under_way)
 
     def _write(self) -> None:

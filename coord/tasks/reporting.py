@@ -72,9 +72,11 @@ class FileComparison:
 
     @property
     def warning(self) -> str:
+        """The remaining differences; "" if there are none."""
         return f"{DIFFERS}: {'; '.join(self._differences)}" if self._differences else ""
 
     def look(self) -> Iterator[Line]:
+        """Compare the two when that is due, and yield a warning the first time."""
         in_force, now_ms = self._replica.node.configuration, self._replica.now_ms
         if not self._serves_since_ms or not self._replica.serves:
             self._serves_since_ms = now_ms
@@ -123,14 +125,17 @@ class Reporter:
 
     @property
     def warnings(self) -> tuple[str, ...]:
+        """The present troubles with the file, the certificates, the disk and the clock."""
         lasting = (each.text for each in (self._disk, self._clock) if each.is_there)
         return tuple(filter(None, (self._file.warning, self._certificate_warning, *lasting)))
 
     @property
     def disk_hangs(self) -> bool:
+        """Whether a log write has hung for LASTING_S."""
         return self._disk.is_there
 
     def look(self) -> None:
+        """Log what has changed since the last look."""
         for line in (*self._event_log.look(), *self._file.look(), *self._host()):
             self._tell(line)
 

@@ -44,6 +44,7 @@ class DiskSpace:
         self._room = room
 
     def look(self) -> float:
+        """Measure the volumes."""
         with contextlib.suppress(OSError):  # the previous figures stay
             total_bytes, free_bytes = volume_bytes(self._path)
             file_bytes_max, file_bytes_left = self._file_space()
@@ -59,6 +60,7 @@ class DiskSpace:
 
 
 def next_look_s(space: Space) -> float:
+    """Return the pause until the next look, which is short if the disk may fill soon."""
     return ROOMY_EVERY_S if space.free_bytes > ROOMY_BYTES else DISK_EVERY_S
 
 
@@ -88,6 +90,7 @@ def own_bytes() -> int:
 
 
 def trim() -> None:
+    """Have glibc return its free pages."""
     if _malloc_trim is not None:
         _malloc_trim(0)
 
@@ -113,6 +116,7 @@ class MemoryTrimmer:
         self.look()
 
     def look(self) -> float:
+        """Trim the heap if it has grown enough."""
         try:
             taken = self._measure()
         except OSError:  # no /proc, or no descriptor is left
@@ -173,6 +177,7 @@ def _resident_bytes(peak: int) -> int:
 
 
 def disk_use(data_dir: Path) -> DiskUse:
+    """Measure the files of the tree and the log."""
     log = data_dir / LOG
     log_bytes = _bytes_below(log)
     counted_twice = 0 if log.is_symlink() else log_bytes  # os.walk follows no links

@@ -15,6 +15,8 @@ a quorum, and the others need it alive for that."""
 
 
 class ServiceManager:
+    """The connection to the service manager, and what it was told last."""
+
     def __init__(self, environment: Mapping[str, str]) -> None:
         address = environment.get("NOTIFY_SOCKET", "")
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
@@ -31,6 +33,7 @@ class ServiceManager:
         self._beat_at = self._extend_at = 0.0
 
     def look(self, *, serves: bool, status: str, now: float) -> None:
+        """Send what has changed or is due. `now` is in seconds."""
         if self._socket is None:
             return
         is_ready = self._is_ready or serves
@@ -48,9 +51,11 @@ class ServiceManager:
             self._beat_at = now + self.beat_s if beats else self._beat_at
 
     def ending(self) -> None:
+        """Report that the replica is stopping."""
         self._send(["STOPPING=1"])
 
     def close(self) -> None:
+        """Close the socket."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None

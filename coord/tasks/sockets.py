@@ -220,6 +220,7 @@ def _reason(error: OSError | UnicodeError) -> str:
 
 
 def limit_unsent(stream: Stream) -> None:
+    """Limit the bytes that wait in the kernel to NOT_SENT_BYTES."""
     _set_option(stream, "TCP_NOTSENT_LOWAT", NOT_SENT_BYTES)
 
 

@@ -56,6 +56,8 @@ class NoTlsError(ConnectionError):
 
 
 class TlsSocket:
+    """A connected socket with its TLS state."""
+
     def __init__(
         self, sock: socket.socket, context: ssl.SSLContext, server_hostname: str | None = None
     ) -> None:
@@ -75,6 +77,7 @@ class TlsSocket:
         self._record_bytes = RECORD_HEADER_BYTES
 
     def fileno(self) -> int:
+        """Return the socket's descriptor."""
         return self.socket.fileno()
 
     @property
@@ -128,6 +131,7 @@ class TlsSocket:
         return True
 
     def recv_into(self, buffer: bytearray) -> int:
+        """Read and decrypt, like a non-blocking socket's `recv_into`."""
         size = self.socket.recv_into(_buffer)
         if not size:
             return 0
@@ -162,6 +166,7 @@ class TlsSocket:
         return cast("int", self._tls.read(len(view), view))
 
     def encrypt(self, data: bytes | memoryview) -> None:
+        """Encrypt bytes for the next `push`. Raises OSError."""
         rest = memoryview(data)
         while rest:
             rest = rest[self._tls.write(rest) :]
@@ -228,6 +233,7 @@ class Handshakes:
         self._under_way = 0
 
     async def accept(self, sock: socket.socket, context: ssl.SSLContext) -> TlsSocket:
+        """Finish an incoming handshake; raises HandshakeError."""
         if self._under_way >= self._under_way_max:
             sock.close()
             raise HandshakeError("too many handshakes are under way")

@@ -19,6 +19,8 @@ class JobRunner(Protocol):
 
 
 class TreeExport:
+    """An outgoing snapshot."""
+
     def __init__(self, export: SnapshotReader, tell: Callable[[str], None]) -> None:
         self._export = export
         self._tell = tell
@@ -34,6 +36,7 @@ class TreeExport:
             raise TransferBrokenError(str(error)) from error
 
     def close(self) -> None:
+        """Release the tree."""
         self._export.close()
 
 
@@ -49,12 +52,15 @@ class TreeImport:
         self._writer = writer
 
     def feed(self, chunk: bytes, done: Callable[[bool], None]) -> None:
+        """Store a chunk; `done` learns whether it was intact."""
         self._writer.submit(lambda: _succeeds(self._target.feed, chunk), done)
 
     def finish(self, done: Callable[[bool], None]) -> None:
+        """Flush the new tree; `done` learns whether it is complete."""
         self._writer.submit(lambda: _succeeds(self._target.finish), done)
 
     def abandon(self) -> None:
+        """Stop, and remove the new tree's folder."""
         self._writer.submit(self._drop, lambda _none: None)
 
     def _drop(self) -> None:

@@ -40,6 +40,7 @@ class Writer:
         self._jobs.put((job, done))
 
     def ready(self, _events: int) -> None:
+        """Deliver the results of finished jobs."""
         os.read(self._bell, 256)
         while self._done:
             done, result, error = self._done.popleft()
@@ -49,7 +50,7 @@ class Writer:
             done(result)
 
     def flush(self) -> None:
-        pass
+        """Do nothing: a writer has no output."""
 
     def run(self, job: Job) -> None:
         """Run `job` after the waiting jobs. This blocks the loop, so use it rarely."""
