@@ -1,7 +1,5 @@
 """The arguments of operations, and the interfaces through which they report to the replica."""
 
-# ruff: noqa: D102  (the base class describes the methods)
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from typing import Final

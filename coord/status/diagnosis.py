@@ -32,6 +32,7 @@ class Diagnosis:
     exit_status: int
     """The first of NOT_SERVING, DISK_FULL and VOTE_LOST that applies; else WELL."""
     findings: tuple[str, ...]
+
     def status_for(self, asked: int, *, strict: bool = False) -> int:
         """Return the exit status for a command that has asked this many replicas.
 
