@@ -444,6 +444,7 @@ async def test_a_slow_client_keeps_its_turn_and_one_that_has_gone_leaves_nothing
             assert ask(replica, number)
             await trio.sleep(IDLE_S - 1)
             backups.look()
+            assert backups._running.number == number
         await trio.sleep(2)
         backups.look()
         assert backups._checkpointer.needed == (0, 0)
