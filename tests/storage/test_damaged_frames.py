@@ -9,7 +9,7 @@ from coord.consensus.log import HardState, VoteState, position_after
 from coord.storage.catch_up import write_checkpoint
 from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
-from coord.storage.log_file import FLUSHED
+from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
 from coord.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.storage import ahead_flips
 from tests.storage.samples import flip_bit, history, persist, plant
@@ -226,3 +226,14 @@ def test_a_half_repaired_log_is_not_taken_for_whole(storage, start, folder):
     assert start(may_lack_entries=True).damaged_index == 4
     with pytest.raises(DamagedEntry, match="entry 4 "):
         start()
+
+
+def test_only_a_start_and_a_large_record_cost_a_flush_of_the_mark(start, monkeypatch):
+    flushed = []
+    log = start().log
+    monkeypatch.setattr(FlushMark, "write_durably", lambda _mark, number: flushed.append(number))
+    log.write(appending(1, 2))
+    assert not flushed
+    log.distrust_tree("wrong", configuration=bytes(LARGE_BYTES + 1))
+    log.write(appending(3, 4))
+    assert len(flushed) == 1
