@@ -160,7 +160,7 @@ def test_a_running_replica_needs_no_file_of_the_package(tmp_path):
         assert backup.returncode == 0
         process = ensemble.processes[1]
         assert process.terminate() == 0
-        assert not re.findall("imported late.*|fault of coord.*", process.output)
+        assert not re.findall("imported late.*|internal error in coord.*", process.output)
 
 
 FAULTY = """
@@ -196,4 +196,4 @@ def test_a_fault_in_one_answer_ends_that_answer_alone(tmp_path):
             failure.value.close()
         assert ensemble.get("/health")
         assert ensemble.processes[1].terminate() == 0
-        assert ensemble.processes[1].output.count("an answer has failed by a fault of coord") == 4
+        assert ensemble.processes[1].output.count("answer has failed by an internal error") == 4
