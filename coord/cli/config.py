@@ -31,7 +31,7 @@ from coord.publishing.edits import (
     transactions_of,
 )
 from coord.publishing.fetching import carry_out, plan_fetch
-from coord.publishing.folder import read_folder, uncommitted
+from coord.publishing.folder import ignored, read_folder, uncommitted
 from coord.publishing.subtree import LiveSubtree, read_subtree
 
 DIFFERS: Final = 1
@@ -156,6 +156,9 @@ def _shown_plan(
     plan, live = in_session(hosts, settings, compare, refused)
     require_publishable(plan, local, checks_json=checks_json)
     _show([(e.path, e.before, e.after) for e in plan.edits], plan.kept, live.left_alone)
+    files = [local[edit.path].file for edit in plan.edits if edit.path in local]
+    if strays := ignored(folder, files):
+        show(f"to be written, although git ignores it: {first_few([*map(str, strays)])}")
     if plan.edits:
         print(f"plan {plan.fingerprint}")
     if (count := len([*transactions_of(plan.edits)])) > 1:

@@ -32,6 +32,7 @@ from coord.cli.running import Child, start_child, start_failure, taken_signals
 from coord.cli.servers import monitor
 from coord.cli.stderr import log_options
 from coord.quorums import QuorumError, excerpt, parse
+from coord.state.passwords import digest_id
 from coord.storage.file_systems import SCRATCH
 from coord.storage.scratch import scratch_folder
 from coord.wire.address import Address
@@ -57,6 +58,7 @@ _ENDING = (signal.SIGINT, signal.SIGTERM)
 @option("--port", default=2181, type=click.IntRange(1, 64000), help="Replica 1's client port.")
 @flag("--ttl", help="Permit znodes with a time to live.")
 @flag("--console", help="Serve a web page that shows the ensemble.")
+@option("--super-password", help="Have a super user, which `coord backup --follow` needs.")
 @log_options
 @command_argument()
 def dev(
@@ -74,7 +76,7 @@ def dev(
     clients = _free_addresses(first, 0, replicas)
     peers = _free_addresses(first, PEER_PORT_OFFSET, replicas)
     consoles = _free_addresses(first, CONSOLE_PORT_OFFSET, replicas if options["console"] else 0)
-    rules = [f"quorums = {_quoted(quorums)}", f"ttl = {str(options['ttl']).lower()}"]
+    rules = _rules(quorums, options["super_password"], ttl=options["ttl"])
     log = [f"--log-{name}={options[f'log_{name}']}" for name in ("level", "format")]
     environment = os.environ | {"PYTHONPATH": _python_path()} | ({} if data else {SCRATCH: "1"})
     hangups: Hangups = click.get_current_context().obj
@@ -98,6 +100,14 @@ def dev(
         finally:
             ensemble.stop()
     sys.exit(status)
+
+
+def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
+    rules = [f"quorums = {_quoted(quorums)}", f"ttl = {str(ttl).lower()}"]
+    if super_password:
+        digest = digest_id(os.fsencode(f"super:{super_password}"))
+        rules.append(f"super_digest = {_quoted(digest)}")
+    return rules
 
 
 def _refuse_bad_quorums(quorums: str, replicas: int) -> None:

@@ -53,6 +53,14 @@ def _time_or_zxid(text: str) -> WantedState:
         raise
 
 
+def _last_time_or_zxid(text: str) -> WantedState:
+    """A whole second includes each change that the history shows with that second."""
+    last = _time_or_zxid(text)
+    if last.time_ms is None or last.time_ms % 1000:
+        return last
+    return WantedState(time_ms=last.time_ms + 999)
+
+
 def _version(text: str) -> dict[str, int]:
     """Return the arguments of `ZnodeHistory.version`."""
     try:
@@ -61,14 +69,15 @@ def _version(text: str) -> dict[str, int]:
         raise ValueError(f"{text} is not a version: write 3, or a zxid such as 0x1f") from None
 
 
-_bound = parsed(_time_or_zxid, WantedState())
+_first = parsed(_time_or_zxid, WantedState())
+_last = parsed(_last_time_or_zxid, WantedState())
 _source_options = combined(
     click.argument("path"),
     option("--from", "folder", type=EXISTING_FOLDER, required=True, help="A followed backup."),
     option(
-        "--since", callback=_bound, help="The first time (2026-12-20T10:30, UTC) or zxid (0x1f)."
+        "--since", callback=_first, help="The first time (2026-12-20T10:30, UTC) or zxid (0x1f)."
     ),
-    option("--until", callback=_bound, help="The last time or zxid."),
+    option("--until", callback=_last, help="The last time or zxid."),
 )
 
 

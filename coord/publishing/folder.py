@@ -16,6 +16,7 @@ import shutil
 import subprocess
 import unicodedata
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote_to_bytes
@@ -135,14 +136,27 @@ def write_file(file: Path, data: bytes) -> None:
 
 def uncommitted(folder: Path, files: Collection[Path]) -> list[Path]:
     """Return the files whose contents git could not bring back; none outside a repository."""
-    top = folder.resolve()
-    if not files or not any((each / ".git").exists() for each in (top, *top.parents)):
+    if not files or not _is_in_git(folder):
         return []
     clean = {*_listed(folder, "ls-files")} - {
         *_listed(folder, "diff", "--name-only", "--relative", "--no-renames"),
         *_listed(folder, "diff", "--name-only", "--relative", "--no-renames", "--cached"),
     }
     return [file for file in files if file not in clean]
+
+
+def ignored(folder: Path, files: Collection[Path]) -> list[Path]:
+    """Return the files that git ignores, such as an editor's copies; none if git cannot tell."""
+    if files and _is_in_git(folder):
+        with suppress(PublishError):
+            found = {*_listed(folder, "ls-files", "--others", "--ignored", "--exclude-standard")}
+            return [file for file in files if file in found]
+    return []
+
+
+def _is_in_git(folder: Path) -> bool:
+    top = folder.resolve()
+    return any((each / ".git").exists() for each in (top, *top.parents))
 
 
 def _listed(folder: Path, *arguments: str) -> Iterator[Path]:

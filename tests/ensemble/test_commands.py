@@ -9,6 +9,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 from kazoo.exceptions import KazooException
+from kazoo.security import make_digest_acl
 
 from tests.ensemble import frames
 from tests.ensemble.commands import CONSOLE_OFFSET, coord_here, dev_port, run_coord, start_coord
@@ -42,6 +43,14 @@ def dev(*options):
         yield process, int(text.partition("pid ")[2].partition(")")[0]), hosts
         process.communicate(timeout=PATIENCE_S)
         assert process.returncode == 0
+
+
+def test_dev_has_a_super_user_if_asked():
+    with dev("--super-password", "sécret") as (process, _replica, hosts):
+        with kazoo(hosts, auth_data=[("digest", "super:sécret")]) as zk:
+            zk.create("/closed", b"x", acl=[make_digest_acl("ann", "other", read=True)])
+            assert zk.get("/closed")[0] == b"x"
+        process.terminate()
 
 
 def test_dev_serves_its_console_ends_at_any_signal_and_keeps_its_tree_with_data(tmp_path):

@@ -103,6 +103,9 @@ def test_a_bad_night_is_told_and_reverted(ensemble, client, follow, tmp_path):
             with kazoo(ensemble.hosts, auth_data=[("digest", f"{user}:secret")]) as theirs:
                 theirs.set("/app/config", json.dumps(value).encode())
         told = history_with("version 5", *source)
+    second = told.splitlines()[-2].partition("  ")[0]
+    bounds = ("--since", second, "--until", second)
+    assert "version 5" in coord_here("history", *source, *bounds).stdout
     told = re.sub(r"[\d-]{10} [\d:]{8} UTC", "TIME", told)
     assert re.sub(r"(session|zxid) 0x\w+", lambda found: found[1].upper(), told) == TOLD
 
@@ -206,3 +209,8 @@ def test_a_folder_in_git_is_applied_changed_in_the_shell_and_fetched(client, tmp
     assert git_status() == [" M db/pool.json"]
     assert config("diff", "--delete").returncode == 0
     assert [client.exists(f"/shop/{name}").version for name in ("db", "motd")] == [0, 0]
+
+    (folder / ".gitignore").write_text("*~")
+    for name in ("motd~", "new"):
+        (folder / name).write_text("x")
+    assert f"although git ignores it: {folder / 'motd~'}\n" in config("diff").stdout
