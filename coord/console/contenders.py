@@ -5,7 +5,9 @@ the other libraries, and counts once here.
 """
 
 import re
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 import attrs
@@ -133,7 +135,8 @@ def queue_at(
         return RecipeQueue(parent, "lease", terms, queued, parent, parent, is_complete)
     count = _holder_count(queued)
     left = departures.get(parent, ())
-    holders = [QueueHolder(each, _last_blocker(each, left)) for each in queued[:count]]
+    writers = [each for each in left if not each.reads]
+    holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
     what = _kind(names, queued)
     return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete)
 
@@ -163,9 +166,10 @@ def _holder_count(queued: Sequence[QueuedZnode]) -> int:
     return next(writers, len(queued)) or min(1, len(queued))
 
 
-def _last_blocker(holder: QueuedZnode, departures: Sequence[Departure]) -> Departure | None:
-    ahead = (each for each in reversed(departures) if each.number < holder.number)
-    return next((each for each in ahead if not (each.reads and holder.reads)), None)
+def _holder(holder: QueuedZnode, blockers: Sequence[Departure]) -> QueueHolder:
+    """The cause of a hold is the last departure of a blocker that stood ahead of the holder."""
+    ahead = (each for each in reversed(blockers) if each.number < holder.number)
+    return QueueHolder(holder, next(ahead, None))
 
 
 def _semaphore(
@@ -195,10 +199,12 @@ def _granted(
     The client in the door creates its lease first, waits for room, and then leaves the door.
     """
     door = leases.removesuffix(b"/leases") + CURATORS_DOOR
+    # At each place: the departure with the lowest number from there on.
+    lowest = [*[*accumulate(reversed(departures), min)][::-1], None]
     granted = []
     for lease, _ in holders:
         stat = znode.stat_of(store.get(child_of(leases, lease.name)) or b"")
-        cause = min((each for each in departures if each.zxid > stat.czxid), default=None)
+        cause = lowest[bisect_right(departures, stat.czxid, key=lambda each: each.zxid)]
         if lease is holders[-1].znode and in_door:
             head = znode.stat_of(store.get(child_of(door, in_door[0].name)) or b"")
             is_heads = head.ephemeral_owner == stat.ephemeral_owner and head.czxid < stat.czxid

@@ -4,8 +4,8 @@ Rules:
 
 1. Only the users in `console_editors` edit. Their writes are a client's: ACLs, quotas and the
    audit log apply.
-2. Another site cannot post. A post must be JSON, so a browser asks first, and gets no consent. Its
-   Origin must be the console's. Its Host must be an IP address or a configured name, because a
+2. Another site cannot post. A post must be JSON, so a browser sends a CORS preflight, which fails.
+   The Origin must be the console's. The Host must be an IP address or a configured name, because a
    hostile site can point its own name at the replica (DNS rebinding).
 3. An edit names the zxids that its user has seen. They differ after every change, even if the znode
    was deleted, created again and brought to the same version. The write then demands the version.
@@ -37,7 +37,9 @@ class EditingRules:
 
     editors: tuple[str, ...] = ()
     hosts: frozenset[str] = frozenset()
-    """In lower case."""
+    """The replica's own names, in lower case."""
+    proxies: frozenset[str] = frozenset()
+    """`console_hosts`, in lower case. A proxy may replace the Host, so its Origin may differ."""
     has_history: bool = False
 
     def is_editor(self, authorization: bytes) -> bool:
@@ -55,7 +57,7 @@ class EditingRules:
         host, origin = _host_of(f"//{request.host}"), request.origin
         if not self._is_own(host):
             raise NotShownError(403, f"to edit under the name {host}, add it to console_hosts")
-        is_proxied = _host_of(origin) in self.hosts  # a proxy may have replaced the Host
+        is_proxied = _host_of(origin) in self.proxies
         if origin and origin.partition("://")[2] != request.host and not is_proxied:
             raise NotShownError(403, "the request comes from another site")
         if not self.is_editor(request.authorization):
@@ -65,7 +67,7 @@ class EditingRules:
         try:
             ipaddress.ip_address(host)
         except ValueError:
-            return host == "localhost" or host in self.hosts
+            return host == "localhost" or host in self.hosts | self.proxies
         return True
 
 
@@ -103,6 +105,6 @@ def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
 
 
 def revision_of_all(znodes: dict[bytes, StatRecord]) -> str:
-    """Return a word that differs if any of these znodes changes, or one comes or goes."""
+    """Return a hash that differs after any of these znodes is set, created or deleted."""
     told = [(path, stat.czxid, stat.mzxid) for path, stat in znodes.items()]
     return sha256(ascii(told).encode()).hexdigest()

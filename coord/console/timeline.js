@@ -54,7 +54,7 @@ function chart(spanName, isCurrent, name, unit, valueOf) {
   return el("figure", {},
     el("figcaption", {}, name),
     el("p", { class: "figure" }, newest === null ? "–" : written(newest),
-      el("span", { class: "note" }, newest !== null && unit, values.length > 0 && ` · peak ${written(top)}`)),
+      el("span", { class: "note" }, newest !== null && unit, values.length > 0 && ` · peak ${written(top)}${unit}`)),
     el("svg", { class: "chart", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": name },
       el("path", { class: "area", d: runs.map((run) => `M${run[0][0]},${HEIGHT} ${run.join(" ")} V${HEIGHT}Z`).join("") }),
       el("path", { d: runs.map((run) => `M${run.join(" ")}`).join("") })),

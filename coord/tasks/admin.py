@@ -32,6 +32,8 @@ REQUEST_S: Final = 60.0
 RESPONSE_S: Final = 10.0
 """A client that takes its response slower than this is cut off."""
 RECEIVE_BYTES: Final = 4096
+DISCARDED_BYTES_MAX: Final = 16 << 20
+"""So much of a refused request is read and dropped."""
 METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
 _ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
@@ -191,8 +193,8 @@ def _asked(request: h11.Request, body: bytes, stream: trio.SocketStream) -> Admi
 
 
 async def _part(stream: trio.SocketStream) -> None:
-    """End the output, then read what the client still sends: a reset could overtake it."""
+    """End the output, then drain the input. Unread input causes a reset, which hides the answer."""
     await stream.send_eof()
-    for _ in range(HEAD_BYTES_MAX // RECEIVE_BYTES):
-        if not await stream.receive_some(RECEIVE_BYTES):
-            return
+    left = DISCARDED_BYTES_MAX
+    while left > 0 and (piece := await stream.receive_some()):
+        left -= len(piece)

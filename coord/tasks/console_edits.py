@@ -31,7 +31,7 @@ from coord.wire.requests import CreateRequest, DeleteRequest, ErrorReply, SetDat
 
 WRITE_WITHIN_S: Final = 10.0
 JOB_WITHIN_S: Final = 50.0
-"""Less than the admin address gives a request."""
+"""A job and a write together fit into the 60 s that the admin address gives a request."""
 REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.BadVersion.code: (409, CHANGED),
     errors.NodeExists.code: (409, CHANGED),
@@ -73,8 +73,6 @@ class ConsoleEdits:
     def __init__(self, console: Console, admit: Admit, history: Path | None) -> None:
         self._console, self._admit, self._folder = console, admit, history
         self._one_history, self._one_difference = trio.Lock(), trio.Lock()
-        self._version: tuple[object, dict[str, Any]] = None, {}
-        """The version that was previewed last, so that saving it need not read the folder again."""
         self._actions = {
             f"{ROOT}/preview-save": self._preview_save,
             f"{ROOT}/save": self._save,
@@ -154,10 +152,8 @@ class ConsoleEdits:
             return edit.data, {}
         if edit.zxid is None:
             raise NotShownError(400, "the body has neither `data` nor `zxid`")
-        job = self._history_job(request, edit.path, edit.zxid)
-        if self._version[0] != job:
-            self._version = job, await _run(job, self._one_history)
-        return b64decode(self._version[1]["data"]), self._version[1]
+        version = await _run(self._history_job(request, edit.path, edit.zxid), self._one_history)
+        return b64decode(version["data"]), version
 
     def _history_job(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
         if self._folder is None:

@@ -105,7 +105,8 @@ def main() -> None:
     if "folder" in job:
         result = history(**job)
     else:
-        result = {"difference": shortened(difference(*(x and b64decode(x) for x in job["sides"])))}
+        sides = (None if side is None else b64decode(side) for side in job["sides"])
+        result = {"difference": shortened(difference(*sides))}
     json.dump(result, sys.stdout)
 
 

@@ -16,10 +16,11 @@ from coord.tasks.neighbours import Neighbours
 def editing_rules(config: Config) -> EditingRules:
     """Return who may edit, and under which host names: those of the file, and this host's."""
     own = (config.admin_address, config.own.peer, config.own.client)
-    hosts = (*config.console_hosts, socket.gethostname(), *(each.host for each in own if each))
+    hosts = (socket.gethostname(), *(each.host for each in own if each))
     return EditingRules(
         config.console_editors,
         frozenset(host.lower() for host in hosts),
+        frozenset(host.lower() for host in config.console_hosts),
         has_history=config.console_history is not None,
     )
 

@@ -12,7 +12,7 @@ from coord.status.admin_pages import AdminRequest
 from tests.console.test_locks import QueueStage
 
 ANN = f"digest:{digest_id(b'ann:secret')}"
-RULES = EditingRules((ANN,), frozenset({"ops.example"}))
+RULES = EditingRules((ANN,), frozenset({"127.0.0.1", "zk1"}), frozenset({"ops.example"}))
 POST = AdminRequest(
     "/console/save",
     authorization=b"digest ann:secret",
@@ -38,6 +38,9 @@ def status_of(call, *arguments):
         (200, {"host": "[::1]:1", "origin": "http://[::1]:1"}),
         (200, {"host": "localhost:1", "origin": "http://localhost:1"}),
         (200, {"origin": "https://ops.example"}),  # through a proxy
+        (200, {"host": "ops.example", "origin": "https://ops.example:8443"}),
+        (200, {"host": "zk1:8181", "origin": "http://zk1:8181"}),
+        (403, {"host": "zk1:8181", "origin": "http://zk1:3000"}),
         (403, {"origin": "http://127.0.0.1:8182"}),
         (403, {"origin": "https://ops.example.other.test"}),
         (403, {"origin": "null"}),

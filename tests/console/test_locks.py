@@ -148,6 +148,25 @@ def test_curators_waiter_has_a_lease_and_holds_it_only_when_it_leaves_the_door(s
     assert (stage.queue()["path"], stage.ages()) == ("/q", [(True, 1, 1)])
 
 
+@pytest.mark.parametrize(("parent", "name"), [("/q", READER), ("/q/leases", f"{UUID}-lease-")])
+def test_dating_many_holders_does_not_compare_each_with_each_departure(stage, parent, name):
+    class CountedDeparture(contenders.Departure):
+        looks = 0
+
+        def __getattribute__(self, field):
+            CountedDeparture.looks += 1
+            return super().__getattribute__(field)
+
+    stage.create("/q/leases")
+    for _ in range(50):
+        stage.join(name, parent)
+    left = [CountedDeparture(0, True, zxid, 0) for zxid in range(1000)]
+    store = stage.ensemble[1].replica.machine.store
+    queue = contenders.queue_at(store, parent.encode(), {b"/q": left, b"/q/locks": left})
+    assert len(queue.holders) == 50
+    assert CountedDeparture.looks < 5 * len(left)
+
+
 def test_a_name_alone_makes_no_semaphore(stage):
     for parent in ("/q/door", "/q/leases", "/q/locks", "/q/party"):
         stage.create(parent)

@@ -1,7 +1,9 @@
 """What scripts and odd editors post to the console of a real replica."""
 
 import json
+import shutil
 from base64 import b64encode
+from contextlib import contextmanager
 from http.client import HTTPConnection
 
 import pytest
@@ -28,11 +30,11 @@ def zk(ensemble):
         yield opened
 
 
-def post(ensemble, place, body):
+def post(ensemble, place, body, **more):
     connection = HTTPConnection("127.0.0.1", ensemble.spare_ports[1], timeout=60)
     headers = {"Content-Type": "application/json", "Authorization": "digest ann:secret"}
     try:
-        connection.request("POST", f"/console/{place}", json.dumps(body), headers)
+        connection.request("POST", f"/console/{place}", json.dumps(body), headers | more)
         response = connection.getresponse()
         return response.status, response.read().decode()
     finally:
@@ -42,6 +44,21 @@ def post(ensemble, place, body):
 def save(ensemble, path, data):
     seen = json.loads(ensemble.get(1, f"/console/znode?path={path}")[1])["revision"]
     return post(ensemble, "save", {"path": path, "seen": seen, "data": b64encode(data).decode()})
+
+
+@contextmanager
+def following(ensemble):
+    """Begin the backup that the replica's file names."""
+    folder = ensemble.folder / "kept"
+    shutil.rmtree(folder, ignore_errors=True)
+    assert post(ensemble, "history", {"path": "/"})[0] == 503, "the folder is not there yet"
+    options = ("--follow", str(folder), "--hosts", ensemble.hosts)
+    with start_coord("backup", *options, COORD_AUTH=f"digest:{SUPER}") as follower:
+        try:
+            wait_for(lambda: list(folder.glob("*.backup")), "it follows")
+            yield
+        finally:
+            follower.kill()
 
 
 def test_a_replica_without_editors_takes_no_post(tmp_path):
@@ -72,22 +89,46 @@ def test_a_body_that_is_no_edit_is_refused(ensemble):
     assert post(ensemble, "znode", {})[0] == 405
 
 
+def test_a_body_far_over_the_limit_gets_its_refusal_and_no_reset(ensemble):
+    assert save(ensemble, "/", bytes(10 << 20))[0] == 413
+
+
+def test_a_site_at_another_port_of_the_replicas_own_host_cannot_post(ensemble):
+    assert post(ensemble, "preview-delete", {"path": "/a"}, Origin="http://127.0.0.1:1")[0] == 403
+
+
+def test_an_empty_znode_is_compared_with_binary_data(ensemble, zk):
+    zk.create("/empty")
+    seen = json.loads(ensemble.get(1, "/console/znode?path=/empty")[1])["revision"]
+    status, text = post(ensemble, "preview-save", {"path": "/empty", "seen": seen, "data": "AA=="})
+    assert status == 200, text
+    assert [line[:10] for line in json.loads(text)["difference"]] == ["- (0 bytes", "+ (1 bytes"]
+
+
 def test_a_version_needs_the_acl_of_its_time(ensemble, zk):
-    assert post(ensemble, "history", {"path": "/opened"})[0] == 503, "the folder is not there yet"
-    folder = ensemble.folder / "kept"
-    options = ("--follow", str(folder), "--hosts", ensemble.hosts)
-    with start_coord("backup", *options, COORD_AUTH=f"digest:{SUPER}") as follower:
-        try:
-            wait_for(lambda: list(folder.glob("*.backup")), "it follows")
-            zk.add_auth("digest", "bob:his")
-            zk.create("/opened", b"his password", [make_digest_acl("bob", "his", all=True)])
-            created = zk.set("/opened", b"public").czxid
-            zk.set_acls("/opened", zk.get_acls("/")[0])
-            wait_for(lambda: "ACL set" in post(ensemble, "history", {"path": "/opened"})[1], "all")
-        finally:
-            follower.kill()
+    with following(ensemble):
+        zk.add_auth("digest", "bob:his")
+        zk.create("/opened", b"his password", [make_digest_acl("bob", "his", all=True)])
+        created = zk.set("/opened", b"public").czxid
+        zk.set_acls("/opened", zk.get_acls("/")[0])
+        wait_for(lambda: "ACL set" in post(ensemble, "history", {"path": "/opened"})[1], "all")
     assert "his password" not in post(ensemble, "history", {"path": "/opened"})[1]
     assert post(ensemble, "preview-save", {"path": "/opened", "zxid": hex(created)})[0] == 403
+
+
+def test_a_version_that_was_read_before_still_needs_the_last_acl(ensemble, zk):
+    def status(place, **fields):
+        return post(ensemble, place, {"path": "/closed", **fields})[0]
+
+    with following(ensemble):
+        zk.add_auth("digest", "bob:his")
+        _, stat = zk.create("/closed", b"1", include_data=True)
+        zk.delete("/closed")
+        wait_for(lambda: status("preview-save", zxid=hex(stat.mzxid)) == 200, "it is known")
+        zk.create("/closed", b"2", [make_digest_acl("bob", "his", all=True)])
+        zk.delete("/closed")
+        wait_for(lambda: status("history") == 403, "the last ACL is known")
+    assert status("save", zxid=hex(stat.mzxid)) == 403
 
 
 def test_a_long_difference_says_what_it_leaves_out():
