@@ -321,12 +321,13 @@ class SimulatedVoters:
 
     def _unlink(self, number: int) -> None:
         """Close the links between a replica and the peers that are on the network."""
-        for peer in self.ids:
-            if peer not in self._isolated and self._links.pop((number, peer), None) is not None:
-                del self._links[peer, number]
-                for end, other in ((peer, number), (number, peer)):
-                    if (replica := self.running.get(end)) is not None:
-                        replica.input(replica.node.disconnected, other)
+        peers = [n for n in self.ids if n not in self._isolated and (number, n) in self._links]
+        ends = [pair for peer in peers for pair in ((peer, number), (number, peer))]
+        for pair in ends:  # all at once: a node that hears of one may send on another
+            del self._links[pair]
+        for end, other in ends:
+            if (replica := self.running.get(end)) is not None:
+                replica.input(replica.node.disconnected, other)
 
     def _link(self, number: int) -> None:
         """Give a replica new links to the running peers that are on the network."""

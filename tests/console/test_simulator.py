@@ -168,6 +168,21 @@ def test_a_replica_that_starts_while_it_is_cut_off_hears_nothing():
     assert not [f for f in film["flights"] if f[2] >= 400 and 1 in f[:2] and f[4] == f[3]]
 
 
+def test_a_replica_that_comes_back_sends_nothing_to_a_peer_that_died_meanwhile():
+    acts = "300wipe3_303cut5_323write1_473wipe1_493start3_643kill2_663kill1_666wipe4_669join5"
+    film = film_of(quorums="simple L=3 R=3 F=4", seed=6, do=acts, until=700)
+    assert {f[1] for f in film["flights"] if f[2] >= 669} == {3, 5}
+
+
+def test_a_disk_without_a_vote_is_not_named_for_a_commit():
+    leader = first_leader(voters=3)
+    new = leader % 3 + 1
+    film = film_of(voters=3, do=f"400wipe{new}_400start{new}_480write{leader}", until=530)
+    assert new in having(screen(film, 530), "A", "stored", "committed")
+    one, other = sorted({1, 2, 3} - {new})
+    assert f"Entry 2 (A) is committed, on disk at replicas {one} and {other}." in said(film)
+
+
 def test_quorums_are_told_in_words():
     grid = film_of(voters=4, quorums="replication=(1+2)*(3+4)")["needs"]
     assert grid["election"]["text"] == "1+2 or 3+4"
@@ -208,6 +223,11 @@ def test_few_runs_are_computed_at_a_time_and_an_abandoned_one_makes_room():
         next(shared.answer({}))
     runs.pop().close()
     assert ended(shared.answer({}))["until"] == 0
+
+
+def test_each_act_is_a_step_of_its_own():
+    acts = "_".join(["0start1"] * ACTS_MAX)
+    assert len(list(simulator().answer({"do": acts}))) >= ACTS_MAX
 
 
 def test_a_burst_of_writes_is_computed_in_small_steps():

@@ -21,6 +21,14 @@ MOMENT = (
     " + document.querySelector('.diary').innerText"
 )
 FETCHED = "performance.getEntriesByType('resource').map((each) => each.name)"
+REPORTER = f"""const channel = new BroadcastChannel("test");
+channel.onmessage = () => channel.postMessage({FETCHED});"""
+"""Is appended to the worker, whose requests the page does not see."""
+FETCHED_BY_THE_WORKER = """new Promise((resolve) => {
+    const channel = new BroadcastChannel("test");
+    channel.onmessage = ({ data }) => resolve(data);
+    channel.postMessage("");
+})"""
 OVERLAPS = """(async () => {
     const { draw } = await import("./simulator.js");
     const root = document.querySelector(".simulator"), found = [];
@@ -59,6 +67,8 @@ def site(tmp_path_factory):
     top = tmp_path_factory.mktemp("www")
     write = [sys.executable, "-m", "coord.console.site", top / "a b" / "demo"]
     subprocess.run(write, check=True, capture_output=True, timeout=60)
+    with (top / "a b/demo/site-worker.js").open("a") as worker:
+        worker.write(REPORTER)
     serve = [sys.executable, "-u", "-m", "http.server", "-b", "127.0.0.1", "-d", top, "0"]
     with subprocess.Popen(serve, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as server:
         try:
@@ -87,19 +97,6 @@ def follow(tab, **query):
     tab.run(f"location.hash = {json.dumps(f'#simulator?{urlencode(query)}')}")
 
 
-def fetched_by_the_worker(tab):
-    targets = tab.call("Target.getTargets")["targetInfos"]
-    [worker] = [each["targetId"] for each in targets if each["type"] == "worker"]
-    page, tab._session = (
-        tab._session,
-        tab.call("Target.attachToTarget", targetId=worker, flatten=True),
-    )
-    try:
-        return tab.run(FETCHED)
-    finally:
-        tab._session = page
-
-
 def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site):
     page.click("Your own run")
     page.shows(".caption", "No replica leads")
@@ -119,7 +116,7 @@ def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site)
     link, moment = page.run("document.querySelector('.shared').value"), page.run(MOMENT)
     page.check_layout("simulator-own")
     assert f"kill{old}" in link
-    fetched = page.run(FETCHED) + fetched_by_the_worker(page)
+    fetched = page.run(FETCHED) + page.run(FETCHED_BY_THE_WORKER)
     assert f"{site}pyodide/pyodide.asm.wasm" in fetched
     assert [url for url in fetched if not url.startswith(site)] == []
 
