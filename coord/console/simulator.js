@@ -249,7 +249,7 @@ function acts({ id, role: now, is_cut: isCut }) {
 function needs(replicas) {
   const ready = new Set(replicas.filter((each) => each.role !== "down" && each.has_vote && !each.is_cut).map((each) => each.id));
   const names = { write: "A write", election: "An election", fast: "A fast write" };
-  const isFounded = !ready.size || replicas.some((each) => ready.has(each.id) && each.log.some(([, , state]) => state === "committed"));
+  const isFounded = replicas.some((each) => each.log.some(([, , state]) => state === "committed"));
   return el("div", { class: "needs" }, el("h2", {}, "Quorums ", el("code", {}, film.scenario.quorums)),
     Object.entries(film.needs).map(([side, need]) => need && el("p", {}, `${names[side]} needs ${need.text}`,
       !need.sets.some((quorum) => quorum.every((id) => ready.has(id))) && el("span", { class: "bad" }, ": too few are connected"), ".")),
