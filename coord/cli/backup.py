@@ -99,7 +99,7 @@ def _ends(file: str, hosts: str) -> Ends:
 @click.argument("folder", type=FOLDER)
 @hosts_option
 @duration_option("--every", "every_s", default="1d", help="The time between backups: 12h, 1d.")
-@option("--keep", default=7, type=click.IntRange(min=1), help="Backups to keep, with their logs.")
+@option("--keep", default=7, type=click.IntRange(min=1), help="How many backups to keep.")
 @option("--hook", metavar="COMMAND", help="Copies FOLDER elsewhere; runs at most once a minute.")
 def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None) -> None:
     """Keep backups in FOLDER, with every write between them, until stopped.

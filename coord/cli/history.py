@@ -73,7 +73,7 @@ _first = parsed(_time_or_zxid, WantedState())
 _last = parsed(_last_time_or_zxid, WantedState())
 _source_options = combined(
     click.argument("path"),
-    option("--from", "folder", type=EXISTING_FOLDER, required=True, help="A followed backup."),
+    option("--from", "folder", type=EXISTING_FOLDER, required=True, help="The `--follow` folder."),
     option(
         "--since", callback=_first, help="The first time (2026-12-20T10:30, UTC) or zxid (0x1f)."
     ),
@@ -94,7 +94,7 @@ def history() -> None:
 @_source_options
 @flag("--recursive", "-r", help="Also show the znodes below PATH.")
 @option("--version", callback=parsed(_version), help="Print only the data of this version or zxid.")
-@option("--audit", multiple=True, type=EXISTING_FILE, help="Take users from this log; repeatable.")
+@option("--audit", multiple=True, type=EXISTING_FILE, help="A replica's audit log; repeatable.")
 @json_option(help="Print one line of JSON per change.")
 def list_(
     version: Any, audit: Sequence[Path], *, recursive: bool, as_json: bool, **source: Any

@@ -11,7 +11,7 @@ import click
 import trio
 
 from coord.cli.console import NOT_YET, compact_table, progress, table_console
-from coord.cli.options import REPLICA_ID, Decorator, combined, flag, json_option, option, parsed
+from coord.cli.options import REPLICA_ID, Decorator, combined, flag, json_option, parsed
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     OBSERVER,
@@ -84,7 +84,7 @@ def _ids(words: tuple[str, ...]) -> tuple[int, ...]:
     return tuple(dict.fromkeys(REPLICA_ID(each) for word in words for each in word.split(",")))
 
 
-_quorums = option("--quorums", default="", metavar="TEXT", help="Also change the quorum system.")
+_quorums = click.option("--quorums", default="", help="Also change the quorum system.")
 
 
 @click.group()
@@ -119,7 +119,7 @@ async def list_members(reconfig: ReconfigClient, *, as_json: bool) -> None:
 def add(
     *, new: NewMember, observer: bool, quorums: str, no_wait: bool, dry_run: bool, hosts: str
 ) -> None:
-    """Add REPLICA. Other replicas reach it at PEER and clients at CLIENT, both host:port.
+    """Add REPLICA, which replicas reach at PEER and clients at CLIENT (both host:port).
 
     Start the replica first, with an empty data folder. It follows the leader at once, and votes
     when it has caught up.

@@ -47,10 +47,10 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     """Move from a running ZooKeeper to the empty ensemble at --hosts, without downtime.
 
     1. Point your programs at --listen instead of ZooKeeper, in any order. This command relays them
-       to ZooKeeper, and they keep their sessions.
+    to ZooKeeper, and they keep their sessions.
 
     2. When all of them use the relay, send SIGUSR1. Within about a second they all work with coord,
-       and keep their locks and ephemeral znodes.
+    and keep their locks and ephemeral znodes.
 
     3. Point them at coord, in any order. Then stop this command with Ctrl-C.
 

@@ -66,7 +66,7 @@ _replicas = option(
     type=REPLICA_ID,
     help="The number of voters. Default: the greatest id in TEXT, or 3.",
 )
-_down = partial(option, "--down", metavar="IDS", help="The replicas that are down: 2,5.")
+_down = partial(click.option, "--down", metavar="IDS", help="The replicas that are down: 2,5.")
 _PROBABILITY = click.FloatRange(0, 1, min_open=True, max_open=True)
 _assumption_options = combined(
     option("--p", default=0.01, type=_PROBABILITY, help="The probability that a replica is down."),

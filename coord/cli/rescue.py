@@ -19,7 +19,7 @@ from coord.wire.address import Address
 
 @click.command()
 @click.argument("folder", type=PATH)
-@flag("--yes", help="Do not ask.")
+@flag("--yes", help="Do not ask for confirmation.")
 def rescue(folder: Path, *, yes: bool) -> None:
     """Found a new ensemble from the data in FOLDER, after a quorum is lost for good.
 

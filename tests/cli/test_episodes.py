@@ -2,6 +2,7 @@
 
 import io
 import signal
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +13,7 @@ from coord.cli import backup_file, member
 from coord.cli.guardian import Guardian
 from coord.cli.hold import Holding, Wanted
 from coord.cli.reconfiguration import ReconfigError
+from coord.cli.stderr import StandardError
 from coord.cli.watch import Watching
 from coord.wire.address import Address
 from coord.wire.errors import BadArguments
@@ -141,3 +143,11 @@ def test_only_an_interrupted_change_may_use_an_id_again():
     for found in (new.told("voter"), elsewhere.told("observer")):
         with pytest.raises(ReconfigError, match="no id is used twice"):
             member._require_free(SimpleNamespace(members=[found]), new)
+
+
+def test_each_report_of_lost_lines_counts_only_the_new_ones():
+    with closing(StandardError()) as handler:
+        handler._lost = 3
+        assert handler._lost_lines().startswith(b"3 lines are lost")
+        handler._lost += 2
+        assert handler._lost_lines().startswith(b"2 lines are lost")

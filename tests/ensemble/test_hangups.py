@@ -78,9 +78,7 @@ def test_a_replica_serves_on_after_logrotate_and_writes_its_audit_log_to_the_new
         log.rename(old := tmp_path / "old")
         log.mkdir()
         process.signal(signal.SIGHUP)
-        wait_for(
-            lambda: f"cannot reopen {log} anew: Is a directory" in old.read_text(), "a warning"
-        )
+        wait_for(lambda: f"cannot reopen {log}: Is a directory" in old.read_text(), "a warning")
         log.rmdir()
         assert process.terminate() == 0
 
