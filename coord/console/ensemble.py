@@ -97,8 +97,9 @@ def _rows(
 ) -> dict[int, Row]:
     """Return the rows of the present members and of this replica."""
     rows = {each.id: others[each.id] for each in members if each.id in others}
-    if status.serving and "fault" in rows.get(status.leader, {}):
-        # A firewall or TLS may keep this replica from client addresses. Its links know better then.
+    reached = {key for key, row in rows.items() if "fault" not in row}
+    if status.serving and (not reached or status.leader in rows.keys() - reached):
+        # A firewall or TLS may block the client addresses. A replica whose vote counts is alive.
         linked = status.votes.counting
         rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
     own = answer("tell", status)

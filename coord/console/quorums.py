@@ -9,7 +9,6 @@ from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
 from coord.quorums.system import QuorumSystem
 
 QUORUMS_SHOWN: Final = 20
-"""Of each side."""
 QUORUMS_COUNTED: Final = 1000
 
 

@@ -13,9 +13,9 @@ SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
 """Ephemeral znodes of one session that are named; the others are counted."""
 NAMES_AT_ONCE: Final = 500
-"""In one step."""
+"""One step lists this many paths or clients."""
 LONG_PATH_BYTES: Final = 1000
-"""So many bytes of paths count as one more path."""
+"""Against the limit of a listing, this many bytes of paths count as one more path."""
 
 
 class Whereabouts(NamedTuple):

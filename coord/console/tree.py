@@ -152,7 +152,7 @@ def first_names(store: Store, path: bytes, count: int = SLICE_NAMES) -> tuple[li
 
 
 def revision_of(record: bytes) -> str:
-    """Return a word that differs after each change of a znode's data, and for each incarnation."""
+    """Return a token that changes when a znode is set, or deleted and created again."""
     stat = znode.stat_of(record)
     return f"{stat.czxid:x}-{stat.mzxid:x}-{stat.version}"
 

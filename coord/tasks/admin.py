@@ -24,16 +24,16 @@ CONNECTIONS_MAX: Final = 32
 """A further connection replaces the one that has been idle longest. Otherwise idle or slow clients
 could keep a health check out, and its supervisor would restart a healthy replica."""
 HEAD_BYTES_MAX: Final = 16 << 10
-"""Of a request line and its headers."""
+"""The limit for a request line and its headers together."""
 BODY_BYTES_MAX: Final = 3 << 19
 """Room for a znode of 1 MiB in base64."""
 REQUEST_S: Final = 60.0
-"""A connection is closed after so long without a complete request. Pollers keep theirs."""
+"""A connection is closed after this long without a complete request. Pollers keep theirs."""
 RESPONSE_S: Final = 10.0
 """A client that takes its response slower than this is cut off."""
 RECEIVE_BYTES: Final = 4096
 DISCARDED_BYTES_MAX: Final = 16 << 20
-"""So much of a refused request is read and dropped."""
+"""The server reads and drops this much of a refused request."""
 METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
 _ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)

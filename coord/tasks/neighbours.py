@@ -22,12 +22,12 @@ from coord.wire.address import Address, certified_name
 
 ROWS_FRESH_S: Final = 0.8
 CLIENTS_FRESH_S: Final = 1.8
-"""So long an answer serves all open pages, which fetch every 1 s and 2 s."""
+"""All open pages share an answer for this long. They fetch rows every 1 s, clients every 2 s."""
 ANSWER_WITHIN_S: Final = 2.0
 ANSWER_BYTES_MAX: Final = 4 << 20
 """Enough for the list of 40,000 clients."""
 TELL_AGAIN_S: Final = 60.0
-"""An older release takes `tell` for nonsense. It gets `mntr` for so long."""
+"""An older release does not know `tell`. It is asked with `mntr` for this long."""
 _CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
 _NUMBERS: Final = {*FIGURES.values(), "coord_epoch", "coord_leader", "coord_applied_index"}
 

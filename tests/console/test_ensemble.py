@@ -56,10 +56,16 @@ def test_a_leader_without_a_quorum_is_no_leader(three):
     assert shown["findings"][0].startswith("writes stop")
 
 
-def test_client_addresses_behind_a_firewall_raise_no_false_alarm(three):
-    own, other = three.followers
-    shown = shown_at(three, own, dict.fromkeys((three.leader, other), SILENT))
-    assert (shown["leader"], shown["is_well"]) == (three.leader, True)
+@pytest.mark.parametrize("own", [1, 2, 3])
+def test_client_addresses_behind_a_firewall_raise_no_false_alarm(three, own):
+    shown = shown_at(three, own, dict.fromkeys({1, 2, 3} - {own}, SILENT))
+    assert (shown["leader"], shown["is_well"], shown["warnings"]) == (three.leader, True, [])
+
+
+def test_the_leader_warns_of_one_follower_whose_client_address_is_silent(three):
+    silent, other = three.followers
+    shown = shown_at(three, three.leader, {silent: SILENT, other: row(three, other)})
+    assert [text.startswith(f"replica {silent} at ") for text in shown["warnings"]] == [True]
 
 
 def test_a_change_of_members_is_an_event_once(three):
