@@ -11,10 +11,11 @@ import * as tree from "/console/tree.js";
 const VIEWS = { ensemble, tree, locks, sessions, simulator };
 const RETRY_MS = 2000;
 const OLD_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
+const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the replica gets this long to answer
 
 const main = document.querySelector("main");
 const old = el("p", { id: "old", role: "alert", hidden: true });
-const last = { replica: 0, serving: true, drawnAt: 0, isMissed: false };
+const last = { replica: 0, serving: true, drawnAt: 0, returnedAt: 0, isMissed: false };
 let timer = 0;
 let shown = "";
 let root = null;
@@ -63,7 +64,8 @@ async function draw() {
 function markAge() {
   const { everyMs } = VIEWS[shown] ?? {};
   const ageMs = Date.now() - last.drawnAt;
-  const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && ageMs > everyMs + OLD_AFTER_MS);
+  const isOverdue = ageMs > everyMs + OLD_AFTER_MS && Date.now() - last.returnedAt > RETURN_MS;
+  const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && isOverdue);
   const name = last.replica ? `Replica ${last.replica}` : "This replica";
   const state = document.querySelector("#state");
   state.className = isSilent || !last.serving ? "bad" : "";
@@ -105,6 +107,9 @@ heard.miss = () => {
 
 drawUser();
 addEventListener("hashchange", draw);
-document.addEventListener("visibilitychange", draw);
+document.addEventListener("visibilitychange", () => {
+  last.returnedAt = Date.now();
+  draw();
+});
 setInterval(markAge, 1000);
 draw();

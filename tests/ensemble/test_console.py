@@ -257,7 +257,7 @@ def test_an_editor_saves_after_a_difference_and_never_over_another_change(ensemb
     tab.shows("dialog del", "- theirs: 1")
     tab.click("Save")
     wait_for(lambda: zk.get("/edited")[0] == CONFIG.replace(b"20", b"40"), "it is saved")
-    audit = [line for line in ensemble.processes[1].output.splitlines() if "/edited" in line]
+    audit = wait_for(lambda: re.findall(".*/edited.*", ensemble.processes[1].output), "audited")
     assert len(audit) == 1
     assert "ann" in audit[0]
     assert "console@127.0.0.1:" in audit[0]
@@ -405,6 +405,11 @@ def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk)
             each[3] for each in json.loads(ensemble.get(2, "/console/timeline")[1])["samples"]
         )
 
+    def has_the_counts():
+        told, state = ensemble.metrics(2), dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
+        counts = told["zk_znode_count"], told["zk_global_sessions"]
+        return (state["Znodes"], state["Sessions"]) == counts
+
     wait_for(lambda: has_past() or time.sleep(0.1), "a sample has writes")
     ensemble.agree()
     leader = ensemble.leader()
@@ -415,9 +420,7 @@ def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk)
     assert [row[2] for row in tab.rows(".replicas")] == ["0"] * 3
     wait_for(lambda: [row[-1] for row in tab.rows(".replicas")] == ["0", "1", "0"], "one client")
     shows_findings_of_coord_status(ensemble, tab)
-    metrics, state = ensemble.metrics(2), dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
-    assert state["Znodes"] == metrics["zk_znode_count"]
-    assert state["Sessions"] == metrics["zk_global_sessions"]
+    wait_for(has_the_counts, "the counts are those of mntr")  # a session may expire meanwhile
     assert tab.texts(".drawing .leads text") == [str(leader)]
     tab.check_layout("healthy")
     tab.open(ensemble.console(3, "sessions"))
@@ -425,6 +428,15 @@ def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk)
     tab.shows("td", address_of(ensemble, 2, session))
     assert [f"0x{session:x}", "40 s"] in [[row[0], row[2]] for row in tab.rows(".sessions")]
     visit_the_other_views(tab, "healthy", [])
+
+
+def test_a_page_that_was_hidden_does_not_call_its_replica_silent(ensemble, tab):
+    tab.open(ensemble.console(1, "sessions"))
+    tab.shows(".verdict", "session")
+    an_hour_later = """Date.now = ((later) => () => later)(Date.now() + 3600e3);
+        document.dispatchEvent(new Event("visibilitychange"));
+        document.querySelector("#old").hidden"""
+    assert tab.run(an_hour_later)
 
 
 def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(ensemble, tab):
