@@ -42,12 +42,14 @@ class _Placeholder:
         self._name = name
 
     def __get__(self, instance: object, owner: type) -> object:
-        deferred = [cls for cls in owner.__mro__ if cls in _twin_makers]
+        # `inspect.signature` of newer Pythons passes the class as the instance.
+        mro = instance.__mro__ if isinstance(instance, type) else owner.__mro__
+        deferred = [cls for cls in mro if cls in _twin_makers]
         # Bases first: once a class has a real method, its `super()` meets no placeholder.
         for cls in reversed(deferred):
             if (make_twin := _twin_makers[cls]) is not None:
                 _complete(cls, make_twin())
-        for base in owner.__mro__[owner.__mro__.index(deferred[0]) :]:
+        for base in mro[mro.index(deferred[0]) :]:
             if self._name in vars(base):
                 found = vars(base)[self._name]
                 return found.__get__(instance, owner) if hasattr(found, "__get__") else found
