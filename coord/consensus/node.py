@@ -226,7 +226,7 @@ class Node:
         return self._takes_proposals and is_over and self._state.membership.is_voter
 
     @property
-    def is_settled(self) -> bool:
+    def has_stable_members(self) -> bool:
         """Whether this replica knows of no unfinished change of the configuration."""
         return self._configurations.may_change
 

@@ -93,7 +93,7 @@ class RunRecording:
         self._admitted: dict[int, int] = {}
         """The disk ids in the newest committed configuration."""
 
-    def say(self, text: str) -> None:
+    def narrate(self, text: str) -> None:
         """Record a sentence."""
         self.sentences.append((self._timeline.now_ms, text))
 
@@ -159,29 +159,29 @@ class RunRecording:
         if entry.kind == EntryKind.CONFIGURATION:
             self._admitted = {m.id: m.disk_id for m in Configuration.decode(entry.payload).members}
         disks = f", on disk at {named(holders)}" if (holders := self.holders(entry)) else ""
-        self.say(f"Entry {entry.index} ({entry_name(entry)}) is committed{disks}.")
+        self.narrate(f"Entry {entry.index} ({entry_name(entry)}) is committed{disks}.")
         for number, state in self.shown.items():
             if state["has_vote"] != self.has_vote(number):
                 self._show(state | {"has_vote": self.has_vote(number)})
                 if self.has_vote(number):
-                    self.say(f"Replica {number} has its vote again.")
+                    self.narrate(f"Replica {number} has its vote again.")
 
     def _explain(self, before: dict[str, Any], now: dict[str, Any]) -> None:
         who, epoch, owner = f"Replica {now['id']}", now["promised"] >> 16, owner_of(now["promised"])
         if now["promised"] != before["promised"] and owner != now["id"]:
-            self.say(f"{who} promises epoch {epoch} to replica {owner}.")
+            self.narrate(f"{who} promises epoch {epoch} to replica {owner}.")
         match before["role"], now["role"]:
             case old, new if old == new:
                 pass
             case _, "candidate":
-                self.say(f"{who} stands for election in epoch {epoch}.")
+                self.narrate(f"{who} stands for election in epoch {epoch}.")
             case _, "stalled":
-                self.say(f"{who} hears no replication quorum, and stops serving.")
+                self.narrate(f"{who} hears no replication quorum, and stops serving.")
             case _, "elected":
-                self.say(f"{who} has the promises of an election quorum.")
+                self.narrate(f"{who} has the promises of an election quorum.")
             case _, "leader":
-                self.say(f"{who} leads epoch {epoch}.")
+                self.narrate(f"{who} leads epoch {epoch}.")
             case "leader" | "elected" | "stalled", _:
-                self.say(f"{who} no longer leads.")
+                self.narrate(f"{who} no longer leads.")
             case _:
                 pass

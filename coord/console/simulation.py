@@ -237,7 +237,7 @@ class SimulatedVoters:
         """Record that a client has learned of its write's commit."""
         self.answered.add(name)
         self.note(number)
-        self.recording.say(f"Replica {number} tells its client that {name} is committed.")
+        self.recording.narrate(f"Replica {number} tells its client that {name} is committed.")
 
     def send(self, sender: int, peer: int, message: Message | ForwardedWrite) -> None:
         """Put a message on its way, if the two replicas have a link."""
@@ -260,43 +260,43 @@ class SimulatedVoters:
 
     def _write(self, number: int) -> None:
         if (replica := self.running.get(number)) is None:
-            self.recording.say(f"A client cannot write at replica {number}, which is down.")
+            self.recording.narrate(f"A client cannot write at replica {number}, which is down.")
             return
         lap, letter = divmod(self._writes, len(ascii_uppercase))
         name = f"{ascii_uppercase[letter]}{lap or ''}"
         self._writes += 1
-        self.recording.say(f"A client sends write {name} to replica {number}.")
+        self.recording.narrate(f"A client sends write {name} to replica {number}.")
         replica.input(replica.accept, name)
 
     def _kill(self, number: int) -> None:
         if self.running.pop(number, None) is not None:
-            self.recording.say(f"Replica {number} is killed.")
+            self.recording.narrate(f"Replica {number} is killed.")
             self._lose_messages(number)
             if number not in self._isolated:
                 self._unlink(number)
 
     def _start(self, number: int) -> None:
         if number not in self.running:
-            self.recording.say(f"Replica {number} starts.")
+            self.recording.narrate(f"Replica {number} starts.")
             self._launch(number)
 
     def _cut(self, number: int) -> None:
         """Drop all messages to and from a replica. No replica sees a link close."""
         if number not in self._isolated:
-            self.recording.say(f"Replica {number} is cut off from the network.")
+            self.recording.narrate(f"Replica {number} is cut off from the network.")
             self._isolated.add(number)
             self._lose_messages(number)
 
     def _join(self, number: int) -> None:
         if number in self._isolated:
-            self.recording.say(f"Replica {number} is on the network again.")
+            self.recording.narrate(f"Replica {number} is on the network again.")
             self._isolated.remove(number)
             self._link(number)
 
     def _wipe(self, number: int) -> None:
         self._kill(number)
         self.disks[number] = MemoryDisk(max(disk.disk_id for disk in self.disks.values()) + 1)
-        self.recording.say(f"Replica {number} gets a new, empty disk.")
+        self.recording.narrate(f"Replica {number} gets a new, empty disk.")
 
     # Processes and links
 

@@ -145,7 +145,7 @@ class Changes:
     @property
     def _is_removed(self) -> bool:
         """Whether this leader is no voter any more, and only waits for a successor."""
-        return self._node.is_settled and not self._node.membership.is_voter
+        return self._node.has_stable_members and not self._node.membership.is_voter
 
     def _answer(
         self, request: ChangeRequest, now_ms: int, version: int, levels: Mapping[int, int]

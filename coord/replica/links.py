@@ -178,7 +178,7 @@ class LinkedNode(Protocol):
         """Whether a replica with this disk votes."""
 
     @property
-    def is_settled(self) -> bool:
+    def has_stable_members(self) -> bool:
         """Whether no change of the membership is in progress.
 
         During a change, no replica is told that it was removed: the change may still fail.
@@ -383,7 +383,7 @@ class Links:
         if mistake:
             is_listed = hello.sender in {*node.others, self._own_id}
             is_of_us = ours == theirs != 0 and not self._may_have_joined(hello)
-            has_left = is_of_us and not is_listed and node.is_settled
+            has_left = is_of_us and not is_listed and node.has_stable_members
             ground = RefusalGround.REMOVED if has_left else RefusalGround.OTHER
             return LinkRefusal(f"{who} {mistake}", ground)
         if 0 not in (ours, theirs) and ours != theirs:

@@ -148,11 +148,11 @@ class Outbox:
             self.catch_up()
         self.sent_count += replies
         if not self.held:
-            self.write_ahead(data)
+            self.write_first(data)
         elif not self.close_when_sent:
             self._write_behind(data)
 
-    def write_ahead(self, data: bytes) -> None:
+    def write_first(self, data: bytes) -> None:
         """Append bytes ahead of the unfinished long replies."""
         if self.close_when_sent:
             return
@@ -169,7 +169,7 @@ class Outbox:
         that it had seen the events.
         """
         self.catch_up()
-        self.write_ahead(encode_reply(xid, 0 if self.held else zxid, 0))
+        self.write_first(encode_reply(xid, 0 if self.held else zxid, 0))
 
     def notify(self, event: WatchEvent) -> None:
         """Write an event if the client may read the znode; once, even if several watches match."""
@@ -202,7 +202,7 @@ class Outbox:
         """Send an event that setWatches makes up for, ahead of that request's reply."""
         if not self.held:
             self.catch_up()
-        self.write_ahead(encode_notification(event, path, zxid))
+        self.write_first(encode_notification(event, path, zxid))
 
     def hold(self, reply: SlicedReply) -> None:
         """Hold all further output behind a long reply."""

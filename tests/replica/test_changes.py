@@ -424,7 +424,7 @@ def test_a_removed_leader_hands_a_reconfig_back(ensemble):
     superuser(ensemble, leader.id).send(
         OpCode.RECONFIG, ReconfigRequest(None, str(leader.id), None, -1)
     )
-    ensemble.until(lambda: leader.node.is_settled and not leader.node.membership.is_voter)
+    ensemble.until(lambda: leader.node.has_stable_members and not leader.node.membership.is_voter)
     request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
     leader.changes.ask(9, ChangeRequest(5, OpCode.RECONFIG, request), leader.now_ms)
     answers = leader.changes.answers(leader.machine, leader.node.last_index, leader.now_ms)

@@ -64,7 +64,7 @@ def known(replica, ensemble=77, members=(1, 2, 3), **more):
         ensemble=ensemble,
         others=tuple({*members} - {replica}),
         progress=lambda: HERE,
-        **is_not | {"is_settled": True, "has_joined": True} | votes | more,
+        **is_not | {"has_stable_members": True, "has_joined": True} | votes | more,
     )
 
 
@@ -115,7 +115,7 @@ def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
     assert Meeting().accept(hello(9, 1, progress=FURTHER), transport) is not None
     assert Meeting().refusal(hello(9, 1)).ground == RefusalGround.REMOVED
     # Not while that is only proposed:
-    assert Meeting(is_settled=False).refusal(hello(9, 1)).ground == RefusalGround.OTHER
+    assert Meeting(has_stable_members=False).refusal(hello(9, 1)).ground == RefusalGround.OTHER
     # Whatever else is wrong with it, as its certificate here:
     assert Meeting().refusal(hello(9, 1, progress=FURTHER)).ground == RefusalGround.OTHER
 
