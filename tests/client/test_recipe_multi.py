@@ -1,0 +1,13 @@
+"""The transactions of recipes report which write failed."""
+
+import pytest
+
+from coord import client
+from coord.client.recipes.multi import MultiFailed
+
+
+def test_only_an_unexpected_failure_is_raised():
+    failed = MultiFailed(0, client.NoNode("/a"))
+    failed.raise_unless(client.NodeExists, client.NoNode)
+    with pytest.raises(client.NoNode):
+        failed.raise_unless(client.NodeExists)

@@ -1,0 +1,33 @@
+"""ZooKeeper's znodes keep their kinds and counters on their way to coord and back."""
+
+import pytest
+
+from coord.state.record import OPEN_ACL, stat_of
+from coord.zookeeper.backup import record_of
+from coord.zookeeper.export import _stored
+from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
+from coord.zookeeper.transactions import DamagedFile
+from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER, StoredZnode, scratch_tree
+from tests.zookeeper.test_folder import snapshot_of
+
+
+@pytest.mark.parametrize("owner", [0, CONTAINER_OWNER, TTL_OWNER | 5000])
+@pytest.mark.parametrize(("data", "length"), [(None, -1), (b"", 0), (b"ab", 2)])
+@pytest.mark.parametrize("creates", [7, -(1 << 31)])
+def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
+    stat = (1, 2, 3, 4, 5, creates, 6, owner, 8)
+    record = record_of(b"/a", StoredZnode(data, OPEN_ACL, *stat))
+    assert stat_of(record).ephemeral_owner == 0
+    expected = length.to_bytes(4, signed=True) + (data or b"") + STORED_STAT.pack(9, *stat)
+    assert _stored(b"/a", record, {OPEN_ACL: 9}) == expected
+
+
+def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):
+    path = tmp_path / "snapshot.0"
+    with scratch_tree(tmp_path) as tree:
+        path.write_bytes(snapshot_of(3, 4).replace(b"/1", b"/x"))
+        with pytest.raises(DamagedFile, match="its checksum is wrong"):
+            read_snapshot(tree, path, 0, lambda *_: None)
+        path.write_bytes(snapshot_of(1, 4))
+        read_snapshot(tree, path, 0, lambda *_: None)
+        assert {each for each, _znode in tree.znodes()} == {b"/", b"/0", b"/zookeeper"}
