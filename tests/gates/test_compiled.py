@@ -12,7 +12,7 @@ from tests.ensemble.commands import ROOT, run_python
 
 OF_SOME = {
     "replica": "admission back_pressure clients disk_reserve group_commit links",
-    "storage": "checksum flush log pages stores tree",
+    "storage": "checkpoint checksum log pages stores tree",
     "tasks": "checkpointer",
 }
 TESTS_OF_COMPILED = (
