@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import attrs
 
-__all__ = ["define", "frozen", "record"]
+__all__ = ["define", "frozen", "incomplete", "record"]
 
 
 class _Empty:
@@ -62,6 +62,11 @@ _OF_DEFINE: Final = {name: _Placeholder(name) for name in ("__attrs_own_setattr_
 
 _twin_makers: Final[dict[type, Callable[[], type] | None]] = {}
 """Every deferred class, and what makes its twin; None once the class is complete."""
+
+
+def incomplete() -> list[type]:
+    """Return the classes that still await step 2."""
+    return [cls for cls, make_twin in _twin_makers.copy().items() if make_twin is not None]
 
 
 def _complete(cls: type, twin: type) -> None:

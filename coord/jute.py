@@ -125,6 +125,12 @@ def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
         raise DecodeError(f"{cls.__name__}: {error}") from error
 
 
+def compile_codec(cls: type) -> None:
+    """Compile the encoder and the decoder of a record class now, instead of at their first use."""
+    _compile_encoder(cls)
+    _compile_decoder(cls)
+
+
 def decode_all(cls: type[T], data: bytes) -> T:
     """Read the record of class `cls` that fills `data` to its last byte."""
     record, end = decode(cls, data)

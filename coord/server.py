@@ -64,7 +64,7 @@ from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chore, Chores
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.faults import FAILED_ANSWER, Complaints, Containment
-from coord.tasks.lifecycle import before_a_signal, can_begin, hand_over
+from coord.tasks.lifecycle import before_a_signal, can_begin, hand_over, warm_up
 from coord.tasks.listeners import Listeners
 from coord.tasks.lost_disks import LostDisks
 from coord.tasks.open_files import OpenFiles
@@ -248,6 +248,7 @@ class Server:
             self.warn(line)
         self._disk_space.look()
         nursery.start_soon(self._end_on_signal, signals)
+        nursery.start_soon(warm_up)
         for task in (self._create_write_ahead_file, self._reporter.watch_certificates, *admin):
             nursery.start_soon(task)
         await self.loop.run(self._started, self._chores(listeners, console_chores))

@@ -1,12 +1,13 @@
-"""The waits at a replica's start and end, which a signal cuts short."""
+"""A replica's start and end. A signal cuts their waits short."""
 
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Final, TypeVar
 
+import attrs
 import trio
 
-from coord import names
+from coord import frozen, jute, names
 from coord.config import Config
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
@@ -18,6 +19,19 @@ from coord.tasks.tls import await_certificate
 T = TypeVar("T")
 HAND_OVER_S: Final = 2.0
 POLL_S: Final = 0.01
+WARM_UP_AFTER_S: Final = 0.05
+"""The first clients are served before that."""
+
+
+async def warm_up() -> None:
+    """Complete the classes that an election needs, one by one; a fail-over would wait 5 ms."""
+    await trio.sleep(WARM_UP_AFTER_S)
+    for cls in frozen.incomplete():
+        if cls.__module__.startswith(("coord.consensus.", "coord.replica.messages")):
+            attrs.fields(cls)
+            if hasattr(cls, "TAG"):  # a message
+                jute.compile_codec(cls)
+            await trio.lowlevel.checkpoint()
 
 
 async def can_begin(

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from coord.tasks.lifecycle import HAND_OVER_S, before_a_signal, hand_over
+from tests.ensemble.commands import run_python
 
 
 @pytest.mark.parametrize(("wait_s", "told"), [(0, []), (1.5, ["waiting"])])
@@ -57,3 +58,15 @@ async def test_a_leader_waits_for_a_successor_that_can_come(
     await received.aclose()
     assert trio.current_time() - begun == pytest.approx(waited_s, abs=0.05)
     assert [line.text[: len(told)] for line in lines] == [told] * bool(told)
+
+
+def test_no_class_of_an_election_is_left_to_complete_after_the_warm_up():
+    program = """
+import trio
+from coord import frozen, server
+left = lambda: sum(cls.__module__ == "coord.consensus.messages" for cls in frozen.incomplete())
+before = left()
+trio.run(server.warm_up)
+print(before > 10, left())
+"""
+    assert run_python("-c", program).split() == ["True", "0"]
