@@ -22,6 +22,12 @@ TESTS_OF_COMPILED = (
 )
 """They go into the corners of single modules. That whole ensembles do as their sources do is seen
 from the trace of a seed, in `tests/simulation/test_seeds.py`."""
+SOURCES_ONLY = (
+    "tests/operations/test_episodes.py",
+    "tests/replica/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",
+    "tests/replica/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
+)
+"""These list an object's fields, or replace a method or a constant. Compiled code permits none."""
 
 
 def compiled_sources():
@@ -54,6 +60,7 @@ def test_every_module_is_compiled_from_its_present_source():
 
 
 def test_the_compiled_modules_pass_the_tests_of_their_sources():
-    run_python("-m", "pytest", "-n0", "--assert=plain", *TESTS_OF_COMPILED, COORD_TEST_COMPILED="1")
+    chosen = (*TESTS_OF_COMPILED, *(f"--deselect={each}" for each in SOURCES_ONLY))
+    run_python("-m", "pytest", "-n0", "--assert=plain", *chosen, COORD_TEST_COMPILED="1")
     where = run_python("-c", "import coord.state.tree as tree; print(tree.__file__)")
     assert where.strip().endswith(tuple(EXTENSION_SUFFIXES))

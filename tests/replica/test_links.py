@@ -8,6 +8,7 @@ import pytest
 
 from coord import jute
 from coord.consensus.configuration import ensemble_number
+from coord.consensus.effects import Effects
 from coord.consensus.log import DiskProgress
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.replica.links import (
@@ -364,8 +365,9 @@ def test_a_message_leaves_exactly_when_its_persist_is_flushed():
     met.links.ready[2] = Link(transport, 2)
     sends, acks = DurableSends(met.links), [Ack(0x701, 1001, index, index) for index in range(3)]
     sends.stored(4)
-    waiting = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
-    sends.send(SimpleNamespace(send=[], send_when_stored=waiting))
+    effects = Effects()
+    effects.send_when_stored = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
+    sends.send(effects)
     for number in (5, 6, 7):
         assert transport.sent == acks[: number - 4]
         sends.stored(number)
