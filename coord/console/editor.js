@@ -8,7 +8,7 @@ const dialog = document.querySelector("dialog");
 let turn = 0; // an answer for an earlier step, or a closed dialog, is dropped
 let redraw = () => {};
 dialog.onclose = () => {
-  turn++;
+  if (!dialog.open) turn++; // the event comes late: the dialog may be open again
   redraw();
 };
 

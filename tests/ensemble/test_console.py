@@ -316,6 +316,17 @@ def test_a_delete_names_what_goes_and_takes_nothing_else(ensemble, tab, zk):
     assert (zk.exists("/old"), bool(zk.exists("/older"))) == (None, True)
 
 
+def test_a_dialog_that_opens_before_the_last_one_has_told_of_its_end_is_filled(ensemble, tab, zk):
+    zk.create("/twice")
+    tab.open(ensemble.console(2, "tree/twice"))
+    sign_in(tab)
+    tab.click("Delete")
+    tab.shows("dialog del")
+    tab.run("""["Cancel", "Delete"].forEach((name) =>
+        [...document.querySelectorAll("button")].find((it) => it.textContent == name).click())""")
+    tab.shows("dialog del", "/twice")
+
+
 def test_a_version_comes_back_from_the_history_even_after_a_delete(ensemble, tab, zk):
     folder, acl = ensemble.folder / "kept", [make_digest_acl("ann", "secret", all=True)]
     options = ("--follow", str(folder), "--hosts", ensemble.hosts)
