@@ -156,11 +156,16 @@ async def _first_connected(family: int, place: Any) -> socket.socket | None:
             answers.append(connected)
         scope.cancel()
 
-    with trio.move_on_after(DIAL_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            while True:
-                nursery.start_soon(attempt, nursery.cancel_scope)
-                await trio.sleep(ATTEMPT_EVERY_S)
+    try:
+        with trio.move_on_after(DIAL_TIMEOUT_S):
+            async with trio.open_nursery() as nursery:
+                while True:
+                    nursery.start_soon(attempt, nursery.cancel_scope)
+                    await trio.sleep(ATTEMPT_EVERY_S)
+    except BaseException:  # the caller may be cancelled just after an attempt has succeeded
+        for connected in filter(None, answers):
+            connected.close()
+        raise
     return answers[0] if answers else None
 
 

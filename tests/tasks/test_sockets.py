@@ -1,6 +1,7 @@
 """From an address to sockets: over both families, by names that change, with faults in words."""
 
 import errno
+import gc
 import os
 import resource
 import socket
@@ -8,6 +9,7 @@ from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from coord.names import forget
 from coord.tasks import sockets
@@ -15,6 +17,7 @@ from coord.tasks.client_connections import ClientSocket
 from coord.tasks.listeners import Listener
 from coord.tasks.poller import Poller
 from coord.tasks.resources import MEMORY_EVERY_S, MemoryTrimmer, client_descriptors
+from coord.tasks.sockets import connect
 from coord.wire.address import Address
 from tests.ensemble.processes import has_ipv6, reserve_ports
 
@@ -228,3 +231,26 @@ async def test_each_address_of_a_name_is_dialled_until_one_answers(stack, port, 
     listening(stack, Address("127.0.0.2", port))
     names.known["zk"] = ["127.0.0.1", "127.0.0.2"]
     assert stack.enter_context(await sockets.connect(Address("zk", port)))
+
+
+async def test_a_dial_that_is_cancelled_at_any_step_leaves_no_socket_open():
+    """The collector would close such a socket with a ResourceWarning, which fails the test."""
+
+    async def dial(place):
+        sock = await connect(place)
+        assert sock is not None
+        sock.close()
+        dialled.append(place)
+
+    dialled: list[Address] = []
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        for steps in range(1000):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(dial, Address(*listener.getsockname()))
+                for _ in range(steps):
+                    await trio.lowlevel.checkpoint()
+                nursery.cancel_scope.cancel()
+            if dialled:
+                break
+    gc.collect()
+    assert dialled
