@@ -1,5 +1,8 @@
 """Fixtures: an ensemble of three for the tests that leave it as they found it."""
 
+import threading
+from contextlib import contextmanager
+
 import pytest
 
 from tests.ensemble.probe import Probe, remove_tree
@@ -14,6 +17,29 @@ def require_zookeeper() -> None:
         pytest.skip(missing)
 
 
+@contextmanager
+def pinging(address):
+    """Ping a server of ZooKeeper twice a second.
+
+    In 3.8.0 a commit can get stuck until the next request arrives (ZOOKEEPER-4537). A real client's
+    ping frees it. A Probe sends none, so its session would expire first.
+    """
+    ended = threading.Event()
+
+    def ping():
+        while not ended.wait(0.5):
+            probe.ping()
+
+    with Probe(address, timeout_ms=20_000) as probe:
+        thread = threading.Thread(target=ping)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+
 @pytest.fixture(scope="module")
 def coord(tmp_path_factory):
     """Three coord replicas for the tests of a module: idle ones cost more than new ones."""
@@ -25,7 +51,11 @@ def coord(tmp_path_factory):
 def zookeeper(tmp_path_factory):
     """Two ZooKeeper servers, of which one leads, that all tests here share."""
     require_zookeeper()
-    with ZooKeeperEnsemble(tmp_path_factory.mktemp("zookeeper"), 2) as ensemble:
+    with (
+        ZooKeeperEnsemble(tmp_path_factory.mktemp("zookeeper"), 2) as ensemble,
+        pinging(ensemble.address(1)),
+        pinging(ensemble.address(2)),
+    ):
         yield ensemble
 
 
