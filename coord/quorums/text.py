@@ -13,11 +13,17 @@ A parsed system has a normalised text, in which an omitted L or R is filled in: 
 voters).text == system.text`.
 """
 
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Container, Iterable, Iterator
 
 from coord.quorums.expression import Expression, Single, Threshold, all_of, any_of, choose, count_of
 from coord.quorums.grammar import Tokens, excerpt, read_expression
 from coord.quorums.system import QuorumError, QuorumSystem
+
+SIDES = ("replication", "election", "fast")
+
+IGNORED_SIZES = ("LRF", "LR", "RF")
+"""Released versions accept these names and ignore them, so files and logs may contain them."""
 
 
 class Counting(QuorumSystem):
@@ -58,6 +64,26 @@ class Counting(QuorumSystem):
         )
 
 
+def _names(tokens: Tokens, allowed: Container[str], rule: str) -> Iterator[str]:
+    """Consume each `name=` up to the end and yield the name; the caller consumes the value."""
+    seen = set()
+    while name := tokens.take():
+        if name not in allowed or name in seen:
+            raise QuorumError(rule.format(excerpt(name)))
+        seen.add(name)
+        tokens.expect("=")
+        yield name
+
+
+def _items(tokens: Tokens) -> Iterator[None]:
+    """Consume the brackets and commas of a list; yield where the caller consumes an item."""
+    tokens.expect("[")
+    yield
+    while tokens.accept(","):
+        yield
+    tokens.expect("]")
+
+
 def read_majority(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """Read what follows `majority`: nothing, or `even`."""
     count = len(voters)
@@ -82,19 +108,20 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
 
     An omitted L or R becomes the smallest size that is safe with the other.
     """
-    sizes: dict[str, int] = {}
-    while name := tokens.take():
-        if name not in "LRF" or name in sizes:
-            raise QuorumError(
-                f"{kind} takes L= and R= and F= with a number each, once, not {excerpt(name)}"
-            )
-        tokens.expect("=")
-        sizes[name] = tokens.number(f"a number for {name}")
+    rule = f"{kind} takes L= and R= and F= with a number each, once, not {{}}"
+    names = _names(tokens, ("L", "R", "F", *IGNORED_SIZES), rule)
+    sizes = {name: tokens.number(f"a number for {name}") for name in names}
     if "L" not in sizes and "R" not in sizes:
         raise QuorumError(f"{kind} needs L= or R=")
     sizes.setdefault("L", whole + 1 - sizes.get("R", 0))
     sizes.setdefault("R", whole + 1 - sizes["L"])
     return sizes
+
+
+def ignored_size(text: str) -> str:
+    """Say which size in a text has no effect, and what to write; "" if there is none."""
+    found = re.search(rf"(?<![A-Za-z])({'|'.join(IGNORED_SIZES)})\s*=", text)
+    return f"{found[1]}= has no effect: the sizes are L=, R= and F=" if found else ""
 
 
 def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
@@ -159,7 +186,9 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     heavy = [group for group in groups if any(group.values())]
     if not heavy:
         raise QuorumError("no group has any weight")
-    wanted = _read_wanted(tokens)
+    rule = "hierarchical takes groups= and members= after the groups, once"
+    names = _names(tokens, ("groups", "members"), rule)
+    wanted = {name: tokens.number(f"a number of {name}") for name in names}
     need = wanted.get("groups", len(heavy) // 2 + 1)
     if not 1 <= need <= len(heavy):
         raise QuorumError(f"groups={need} must be between 1 and {len(heavy)}, the groups")
@@ -183,8 +212,14 @@ def _enough_of(group: dict[int, int], members: int | None) -> Expression:
 def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]]:
     groups: list[dict[int, int]] = []
     seen: set[int] = set()
-    while tokens.accept("["):
-        groups.append(_read_group(tokens, seen))
+    while tokens.next == "[":
+        groups.append({})
+        for _ in _items(tokens):
+            replica = tokens.number("a replica's id")
+            if replica in seen:
+                raise QuorumError(f"replica {replica} is listed twice")
+            seen.add(replica)
+            groups[-1][replica] = tokens.number("a weight") if tokens.accept("=") else 1
     if not groups:
         raise QuorumError("hierarchical needs groups: hierarchical [1,2,3] [4,5,6] [7,8,9]")
     if seen != set(voters):
@@ -192,29 +227,6 @@ def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]
         why = "is not among the voters" if strange in seen else "is in no group"
         raise QuorumError(f"replica {strange} {why}")
     return groups
-
-
-def _read_wanted(tokens: Tokens) -> dict[str, int]:
-    """Read the optional `groups=` and `members=`."""
-    wanted: dict[str, int] = {}
-    while name := tokens.take():
-        if name not in ("groups", "members") or name in wanted:
-            raise QuorumError("hierarchical takes groups= and members= after the groups, once")
-        tokens.expect("=")
-        wanted[name] = tokens.number(f"a number of {name}")
-    return wanted
-
-
-def _read_group(tokens: Tokens, seen: set[int]) -> dict[int, int]:
-    group: dict[int, int] = {}
-    while not group or tokens.accept(","):
-        replica = tokens.number("a replica's id")
-        if replica in seen:
-            raise QuorumError(f"replica {replica} is listed twice")
-        seen.add(replica)
-        group[replica] = tokens.number("a weight") if tokens.accept("=") else 1
-    tokens.expect("]")
-    return group
 
 
 def _group_text(group: dict[int, int]) -> str:
@@ -228,11 +240,7 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     The columns are the replication quorums: {1, 4}, {2, 5} and {3, 6} in `grid [[1,2,3],[4,5,6]]`.
     An election needs one voter of every column. Two columns need not meet.
     """
-    rows: list[list[int]] = []
-    tokens.expect("[")
-    while not rows or tokens.accept(","):
-        rows.append(_read_row(tokens))
-    tokens.expect("]")
+    rows = [[tokens.number("a replica's id") for _ in _items(tokens)] for _ in _items(tokens)]
     if tokens.next:
         raise QuorumError(f"nothing may follow the rows of a grid, but {tokens.found()} does")
     if len({len(row) for row in rows}) > 1:
@@ -250,32 +258,14 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     return QuorumSystem(f"grid [{text}]", voters, elects=replicates.dual(), replicates=replicates)
 
 
-def _read_row(tokens: Tokens) -> list[int]:
-    row: list[int] = []
-    tokens.expect("[")
-    while not row or tokens.accept(","):
-        row.append(tokens.number("a replica's id"))
-    tokens.expect("]")
-    return row
-
-
-SIDES = ("replication", "election", "fast")
-
-
 def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """Read a text that gives an expression for `replication=`, `election=` or `fast=`.
 
     If one of the first two is omitted, it is the dual of the other. A voter that no expression
     names stores every entry, but no quorum waits for it.
     """
-    sides: dict[str, Expression] = {}
-    while name := tokens.take():
-        if name not in SIDES or name in sides:
-            raise QuorumError(
-                f"replication=, election= and fast= may each appear once, not {excerpt(name)}"
-            )
-        tokens.expect("=")
-        sides[name] = read_expression(tokens)
+    rule = "replication=, election= and fast= may each appear once, not {}"
+    sides = {name: read_expression(tokens) for name in _names(tokens, SIDES, rule)}
     replicates = sides.get("replication")
     elects = sides.get("election")
     if replicates is None:

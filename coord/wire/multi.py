@@ -3,7 +3,7 @@
 Source: org/apache/zookeeper/MultiOperationRecord.java, MultiResponse.java.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Self, TypeVar
 
 import attrs
@@ -116,14 +116,7 @@ def encode_multi(operations: tuple[MultiOperation, ...]) -> bytes:
 
 def decode_multi(data: bytes, offset: int = 0) -> tuple[tuple[MultiOperation, ...], int]:
     """Read the body that starts at `offset`; return the operations and where it ends."""
-    classes = WRITES | READS
-
-    def read(header: MultiHeader, at: int) -> tuple[MultiOperation, int]:
-        opcode = OpCode(header.opcode)
-        request, end = jute.decode(classes[opcode], data, at)
-        return MultiOperation(opcode, request), end
-
-    return _decode_parts(data, offset, read)
+    return _decode_parts(data, offset, WRITES | READS, MultiOperation)
 
 
 def encode_multi_reply(results: tuple[MultiResult, ...]) -> bytes:
@@ -139,20 +132,11 @@ def encode_multi_reply(results: tuple[MultiResult, ...]) -> bytes:
 
 def decode_multi_reply(data: bytes, offset: int = 0) -> tuple[tuple[MultiResult, ...], int]:
     """Read the body that starts at `offset`; return the results and where it ends."""
-
-    def read(header: MultiHeader, at: int) -> tuple[MultiResult, int]:
-        opcode = OpCode(header.opcode)
-        cls = RESULTS[opcode]
-        if cls is None:
-            return MultiResult(opcode, None), at
-        reply, end = jute.decode(cls, data, at)
-        return MultiResult(opcode, reply), end
-
-    return _decode_parts(data, offset, read)
+    return _decode_parts(data, offset, RESULTS, MultiResult)
 
 
 def _decode_parts(
-    data: bytes, at: int, read: Callable[[MultiHeader, int], tuple[Part, int]]
+    data: bytes, at: int, classes: Mapping[OpCode, Any], make: Callable[[OpCode, object], Part]
 ) -> tuple[tuple[Part, ...], int]:
     """Read parts up to the header with `done` set, whatever its other fields say."""
     parts: list[Part] = []
@@ -160,8 +144,9 @@ def _decode_parts(
         header, at = jute.decode(MultiHeader, data, at)
         if header.done:
             return tuple(parts), at
-        try:
-            part, at = read(header, at)
-        except KeyError as error:
-            raise jute.DecodeError(f"op code {header.opcode} in a multi") from error
-        parts.append(part)
+        opcode, body = OpCode(header.opcode), None
+        if opcode not in classes:
+            raise jute.DecodeError(f"op code {header.opcode} in a multi")
+        if classes[opcode] is not None:
+            body, at = jute.decode(classes[opcode], data, at)
+        parts.append(make(opcode, body))

@@ -1,7 +1,8 @@
 """One class for the body of each request and reply.
 
 `coord.wire.opcodes` maps op codes to them. A request without a body has a class without fields; a
-reply without a body has no class. Source: zookeeper.jute, module proto.
+reply without a body has no class. Source: zookeeper.jute, module proto. A class names its source
+only if the name there differs by more than `Response` for `Reply`.
 
 Fields that recur:
 
@@ -25,7 +26,6 @@ class CreateRequest:
     """Make a znode, as a `CreateFlag` says; also the body of create2 and createContainer."""
 
     path: Name
-    """For a sequential znode, the number is appended to it."""
     data: Buffer
     acl: Vector[Acl]
     flags: Int
@@ -33,14 +33,14 @@ class CreateRequest:
 
 @frozen
 class CreateReply:
-    """Answers create. Source: CreateResponse."""
+    """Answers create."""
 
     path: Name
 
 
 @frozen
 class Create2Reply:
-    """Answers create2, createContainer and createTTL. Source: Create2Response."""
+    """Answers create2, createContainer and createTTL."""
 
     path: Name
     stat: StatRecord
@@ -48,7 +48,7 @@ class Create2Reply:
 
 @frozen
 class CreateTtlRequest(CreateRequest):
-    """Make a znode that is deleted when it is idle and childless. Source: CreateTTLRequest."""
+    """Make a znode that is deleted when it is idle and childless."""
 
     ttl_ms: Long
     """How long it may be idle: from 1 to 2**40 - 1."""
@@ -56,7 +56,7 @@ class CreateTtlRequest(CreateRequest):
 
 @frozen
 class DeleteRequest:
-    """Remove a znode. Source: DeleteRequest."""
+    """Remove a znode."""
 
     path: Name
     version: Int
@@ -67,7 +67,7 @@ class DeleteRequest:
 
 @frozen
 class ExistsRequest:
-    """Ask for a Stat. Source: ExistsRequest."""
+    """Ask for a Stat."""
 
     path: Name
     watch: Bool
@@ -75,14 +75,14 @@ class ExistsRequest:
 
 @frozen
 class ExistsReply:
-    """Answers exists. Source: ExistsResponse."""
+    """Answers exists."""
 
     stat: StatRecord
 
 
 @frozen
 class GetDataRequest:
-    """Ask for data and Stat. Source: GetDataRequest."""
+    """Ask for data and Stat."""
 
     path: Name
     watch: Bool
@@ -90,7 +90,7 @@ class GetDataRequest:
 
 @frozen
 class GetDataReply:
-    """Answers getData, and reconfig with the new configuration. Source: GetDataResponse."""
+    """Answers getData, and reconfig with the new configuration."""
 
     data: Buffer
     stat: StatRecord
@@ -98,7 +98,7 @@ class GetDataReply:
 
 @frozen
 class SetDataRequest:
-    """Replace data. Source: SetDataRequest."""
+    """Replace data."""
 
     path: Name
     data: Buffer
@@ -107,7 +107,7 @@ class SetDataRequest:
 
 @frozen
 class SetDataReply:
-    """Answers setData. Source: SetDataResponse."""
+    """Answers setData."""
 
     stat: StatRecord
 
@@ -122,15 +122,14 @@ class CheckRequest:
 
 @frozen
 class SyncRequest:
-    """Wait until this replica has all that was committed before. Source: SyncRequest."""
+    """Wait until this replica has all that was committed before. The path has no effect."""
 
     path: Text
-    """Of no effect; sent back as it came."""
 
 
 @frozen
 class SyncReply:
-    """Answers sync. Source: SyncResponse."""
+    """Answers sync."""
 
     path: Text
 
@@ -140,7 +139,7 @@ class SyncReply:
 
 @frozen
 class GetChildrenRequest:
-    """Ask for the names of children. Source: GetChildrenRequest."""
+    """Ask for the names of children."""
 
     path: Name
     watch: Bool
@@ -148,14 +147,14 @@ class GetChildrenRequest:
 
 @frozen
 class GetChildrenReply:
-    """Answers getChildren. Source: GetChildrenResponse."""
+    """Answers getChildren."""
 
     children: Items[Name]
 
 
 @frozen
 class GetChildren2Request:
-    """Ask for the names of children and the Stat of the parent. Source: GetChildren2Request."""
+    """Ask for the names of children and the Stat of the parent."""
 
     path: Name
     watch: Bool
@@ -163,7 +162,7 @@ class GetChildren2Request:
 
 @frozen
 class GetChildren2Reply:
-    """Answers getChildren2, with the parent's Stat. Source: GetChildren2Response."""
+    """Answers getChildren2, with the parent's Stat."""
 
     children: Items[Name]
     stat: StatRecord
@@ -171,21 +170,21 @@ class GetChildren2Reply:
 
 @frozen
 class GetAllChildrenNumberRequest:
-    """Ask how many descendants there are. Source: GetAllChildrenNumberRequest."""
+    """Ask how many descendants there are."""
 
     path: Name
 
 
 @frozen
 class GetAllChildrenNumberReply:
-    """Answers getAllChildrenNumber. Source: GetAllChildrenNumberResponse."""
+    """Answers getAllChildrenNumber."""
 
     total: Int
 
 
 @frozen
 class GetEphemeralsRequest:
-    """Ask for the ephemeral znodes of this session. Source: GetEphemeralsRequest."""
+    """Ask for the ephemeral znodes of this session."""
 
     prefix: Text
     """What their paths begin with; null, blank or "/" for all."""
@@ -193,7 +192,7 @@ class GetEphemeralsRequest:
 
 @frozen
 class GetEphemeralsReply:
-    """Answers getEphemerals. Source: GetEphemeralsResponse."""
+    """Answers getEphemerals."""
 
     paths: Items[Name]
 
@@ -203,23 +202,22 @@ class GetEphemeralsReply:
 
 @frozen
 class GetAclRequest:
-    """Ask for an ACL. Source: GetACLRequest."""
+    """Ask for an ACL."""
 
     path: Name
 
 
 @frozen
 class GetAclReply:
-    """Answers getACL. Source: GetACLResponse."""
+    """Answers getACL. Digests are masked from all but admins."""
 
     acl: Vector[Acl]
-    """The ACL; digests are masked from all but admins."""
     stat: StatRecord
 
 
 @frozen
 class SetAclRequest:
-    """Replace an ACL. Source: SetACLRequest."""
+    """Replace an ACL."""
 
     path: Name
     acl: Vector[Acl]
@@ -228,7 +226,7 @@ class SetAclRequest:
 
 @frozen
 class SetAclReply:
-    """Answers setACL. Source: SetACLResponse."""
+    """Answers setACL."""
 
     stat: StatRecord
 
@@ -252,10 +250,9 @@ class SaslRequest:
 
 @frozen
 class SaslReply:
-    """Answers one step of SASL. Source: SetSASLResponse."""
+    """Answers one step of SASL; with null if the server has no SASL. Source: SetSASLResponse."""
 
     token: Buffer
-    """Null if the server has no SASL."""
 
 
 @frozen
@@ -265,10 +262,9 @@ class WhoAmIRequest:
 
 @frozen
 class WhoAmIReply:
-    """Answers whoAmI. Source: WhoAmIResponse."""
+    """Answers whoAmI with the identities, that of the address included."""
 
     clients: Items[ClientInfo]
-    """The identities, that of the address included."""
 
 
 # Watches.
@@ -276,7 +272,7 @@ class WhoAmIReply:
 
 @frozen
 class AddWatchRequest:
-    """Set a watch of an `AddWatchMode`, even on a missing znode. Source: AddWatchRequest."""
+    """Set a watch of an `AddWatchMode`, even on a missing znode."""
 
     path: Name
     mode: Int
@@ -284,7 +280,7 @@ class AddWatchRequest:
 
 @frozen
 class CheckWatchesRequest:
-    """Ask whether this connection has a watch of a `WatcherType`. Source: CheckWatchesRequest."""
+    """Ask whether this connection has a watch of a `WatcherType`."""
 
     path: Name
     watcher_type: Int
@@ -292,7 +288,7 @@ class CheckWatchesRequest:
 
 @frozen
 class RemoveWatchesRequest:
-    """Remove this connection's watches of a `WatcherType`. Source: RemoveWatchesRequest."""
+    """Remove this connection's watches of a `WatcherType`."""
 
     path: Name
     watcher_type: Int
@@ -333,7 +329,7 @@ class CloseSessionRequest:
 
 @frozen
 class ReconfigRequest:
-    """Change the members of the ensemble; answered with `GetDataReply`. Source: ReconfigRequest."""
+    """Change the members of the ensemble; answered with `GetDataReply`."""
 
     joining: Text
     """Servers to add: "server.N=…" with commas between; or null."""
@@ -463,7 +459,7 @@ class AlterReply:
 
 @frozen
 class ErrorReply:
-    """Answers addWatch, and is the part of a multi's reply that failed. Source: ErrorResponse."""
+    """Answers addWatch, and is the part of a multi's reply that failed."""
 
     code: Int
     """addWatch: 0. In a multi: 0 before the operation that failed, its code, -2 after it."""
@@ -474,7 +470,7 @@ class ErrorReply:
 
 @frozen
 class DeleteContainerRequest:
-    """Remove an empty container. Source: DeleteContainerRequest."""
+    """Remove an empty container."""
 
     path: Buffer
 

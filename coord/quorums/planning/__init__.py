@@ -3,8 +3,9 @@
 It computes everything from the same expressions that the replicas evaluate.
 """
 
-from coord.quorums.planning.analysis import Analysis, Assumptions, Side, TooLargeError, analyse
+from coord.quorums.planning.analysis import Analysis, Assumptions, Side, analyse
 from coord.quorums.planning.candidates import Objective, plan
+from coord.quorums.planning.classes import TooLargeError
 from coord.quorums.planning.latency import Delays
 from coord.quorums.planning.outlook import Outlook, look_ahead
 

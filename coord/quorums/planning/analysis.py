@@ -5,15 +5,13 @@ from math import ceil
 import attrs
 
 from coord.quorums.expression import Expression, count_of
-from coord.quorums.planning.classes import Classes, State, TooLargeError
+from coord.quorums.planning.classes import Classes, State, ways
 from coord.quorums.planning.downtime import share_without_service
 from coord.quorums.planning.latency import Delays, client_waits, measured_waits, random_waits
 from coord.quorums.planning.load import load
 from coord.quorums.system import QuorumSystem
 
 MINUTES_A_YEAR = 365.25 * 24 * 60
-
-__all__ = ["Analysis", "Assumptions", "Side", "TooLargeError", "analyse"]
 
 
 @attrs.frozen
@@ -67,16 +65,13 @@ class Analysis:
     fast: int
     """The smallest safe size of a fast quorum: F, with 2 F > 2 N - L."""
     client_wait: float | None
-    """How long a client at any replica waits for a write, on average, in ms; None without
-    delays."""
+    """The mean wait of a client at any replica for a write, in ms; None without delays."""
     fast_wait: float | None
-    """The same on the fast path without collisions: with the system's fast quorums, or else
-    `fast`."""
+    """The same on the fast path without collisions; with the system's fast quorums, or `fast`."""
     commit_wait: float
     """Mean wait of a commit for its quorum: ms, or units of a reply's mean delay."""
     failover_wait: float
-    """Mean wait of a new leader for its quorums, in the same unit; infinite if none can be
-    elected."""
+    """Mean wait of a new leader for its quorums, in the same unit; infinite if there is none."""
     downtime_min: float
     """Minutes a year without service."""
 
@@ -99,15 +94,15 @@ def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
     classes = Classes(system)
     elects = classes.sufficient(system.elects)
     commits = classes.sufficient(system.replicates)
-    waits = (
+    commit_wait, failover_wait = (
         random_waits(classes, elects, commits) if delays is None else measured_waits(system, delays)
     )
     election = _side(classes, system.elects, assumptions.p)
     fast = len(system.members) - ceil(election.smallest / 2) + 1
-    clients = None
+    client_wait = fast_wait = None
     if delays is not None:
         quorums = system.replicates_fast or count_of(fast, system.members)
-        clients = client_waits(system, delays, quorums)
+        client_wait, fast_wait = client_waits(system, delays, quorums)
     down = share_without_service(
         classes,
         commits,
@@ -123,31 +118,24 @@ def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
         replication=_side(classes, system.replicates, assumptions.p),
         slack=_least_common(classes, system) - 1,
         fast=fast,
-        client_wait=None if clients is None else clients.led,
-        fast_wait=None if clients is None else clients.fast,
-        commit_wait=waits.commit,
-        failover_wait=waits.failover,
+        client_wait=client_wait,
+        fast_wait=fast_wait,
+        commit_wait=commit_wait,
+        failover_wait=failover_wait,
         downtime_min=down * MINUTES_A_YEAR,
     )
 
 
 def _side(classes: Classes, expression: Expression, p: float) -> Side:
     minimal = classes.minimal(expression)
+    lacking = [state for state in classes.states() if not expression.holds(classes.mask(state))]
     return Side(
-        quorums=sum(map(classes.ways, minimal)),
+        quorums=sum(ways(classes.sizes, state) for state in minimal),
         smallest=min(map(sum, minimal)),
         resilience=min(map(sum, classes.minimal(expression.dual()))) - 1,
         load=load(minimal, classes.sizes),
-        unavailable=_unavailable(classes, expression, p),
-    )
-
-
-def _unavailable(classes: Classes, expression: Expression, p: float) -> float:
-    """Return the probability that no quorum is up. Summing keeps small results exact."""
-    return sum(
-        classes.ways(state) * (1 - p) ** sum(state) * p ** (sum(classes.sizes) - sum(state))
-        for state in classes.states()
-        if not expression.holds(classes.mask(state))
+        # Summing the failures, not subtracting the successes, keeps a small result exact.
+        unavailable=sum(classes.probability(state, 1 - p, p) for state in lacking),
     )
 
 

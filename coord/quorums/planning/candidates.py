@@ -7,7 +7,8 @@ subsets are made of neighbours in that order.
 from collections.abc import Iterator, Sequence
 from enum import Enum
 
-from coord.quorums.planning.analysis import Analysis, Assumptions, TooLargeError, analyse
+from coord.quorums.planning.analysis import Analysis, Assumptions, analyse
+from coord.quorums.planning.classes import TooLargeError
 from coord.quorums.planning.latency import Delays
 from coord.quorums.system import QuorumError
 from coord.quorums.text import parse
@@ -35,7 +36,7 @@ def plan(count: int, assumptions: Assumptions, objective: Objective) -> list[Ana
             analysis = analyse(parse(text, voters), assumptions)
         except (QuorumError, TooLargeError):
             continue
-        if not any(_is_same(analysis, other) for other in found):
+        if all(_leads(analysis, other) or _leads(other, analysis) for other in found):
             found.append(analysis)
     best = [one for one in found if not any(_beats(other, one) for other in found)]
     return sorted(best, key=lambda analysis: _rank(analysis, objective))
@@ -100,22 +101,13 @@ def _figures(analysis: Analysis) -> tuple[float, ...]:
     )
 
 
-def _is_same(one: Analysis, other: Analysis) -> bool:
-    return all(not _is_less(a, b) and not _is_less(b, a) for a, b in _pairs(one, other))
+def _leads(one: Analysis, other: Analysis) -> bool:
+    """Tell whether a system is better than the other in at least one figure."""
+    return any(a < b * (1 - CLOSE) for a, b in zip(_figures(one), _figures(other), strict=True))
 
 
 def _beats(one: Analysis, other: Analysis) -> bool:
-    """Tell whether a system is worse in no figure and better in some."""
-    pairs = _pairs(one, other)
-    return any(_is_less(a, b) for a, b in pairs) and not any(_is_less(b, a) for a, b in pairs)
-
-
-def _pairs(one: Analysis, other: Analysis) -> list[tuple[float, float]]:
-    return list(zip(_figures(one), _figures(other), strict=True))
-
-
-def _is_less(a: float, b: float) -> bool:
-    return a < b * (1 - CLOSE)
+    return _leads(one, other) and not _leads(other, one)
 
 
 def _rank(analysis: Analysis, objective: Objective) -> tuple[float, ...]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import product
 from math import comb, prod
 
-from coord.quorums.expression import Expression, Single
+from coord.quorums.expression import Expression, Single, mask_of
 from coord.quorums.system import QuorumSystem
 
 STATES_MAX = 20_000
@@ -52,11 +52,8 @@ class Classes:
 
     def mask(self, state: State) -> int:
         """Return one set that has this state."""
-        mask = 0
-        for alike, count in zip(self.members, state, strict=True):
-            for replica in alike[:count]:
-                mask |= 1 << replica
-        return mask
+        counted = zip(self.members, state, strict=True)
+        return mask_of(replica for alike, count in counted for replica in alike[:count])
 
     def sufficient(self, expression: Expression) -> set[State]:
         """Return the states for which a side of the system, or its dual, holds."""
@@ -67,9 +64,10 @@ class Classes:
         found = self.sufficient(expression)
         return sorted(state for state in found if not any(less in found for less in below(state)))
 
-    def ways(self, state: State) -> int:
-        """Return how many sets have this state."""
-        return ways(self.sizes, state)
+    def probability(self, state: State, up: float, down: float) -> float:
+        """Return how likely the replicas that are up have this state, from the odds of each."""
+        count = sum(state)
+        return ways(self.sizes, state) * up**count * down ** (sum(self.sizes) - count)
 
 
 def ways(sizes: State, state: State) -> int:

@@ -30,10 +30,10 @@ def share_without_service(
     `fails` and `repairs` are for one replica. All three rates use the same unit of time.
     """
     up = repairs / (fails + repairs)
-    occurs = {s: _occurs(classes, s, up) for s in classes.states()}
+    occurs = {s: classes.probability(s, up, 1 - up) for s in classes.states()}
     order = sorted(commits, key=sum, reverse=True)
     equations = [
-        _equation(classes, state, commits, fails, repairs, leads if state in elects else 0.0)
+        _equation(classes.sizes, state, commits, fails, repairs, leads if state in elects else 0.0)
         for state in order
     ]
     served = dict.fromkeys(order, 0.0)
@@ -51,31 +51,19 @@ def share_without_service(
     return max(0.0, 1 - total)
 
 
-def _occurs(classes: Classes, state: State, up: float) -> float:
-    count = sum(state)
-    return classes.ways(state) * up**count * (1 - up) ** (sum(classes.sizes) - count)
-
-
 def _equation(
-    classes: Classes,
-    state: State,
-    commits: set[State],
-    fails: float,
-    repairs: float,
-    begins: float,
+    sizes: State, state: State, commits: set[State], fails: float, repairs: float, begins: float
 ) -> tuple[float, list[tuple[State, float]], float]:
     """Return the rates of a state with service: out, in from each neighbour, and in by election."""
     count = sum(state)
-    rate = count * fails + (sum(classes.sizes) - count) * repairs + begins
+    rate = count * fails + (sum(sizes) - count) * repairs + begins
     inflow = [
         (more, more[place] * fails * count / (count + 1))  # a follower fails
-        for place, more in above(state, classes.sizes)
+        for place, more in above(state, sizes)
         if more in commits
     ]
     for less in below(state):
         if less in commits:
-            down = sum(
-                s - n for s, n, now in zip(classes.sizes, less, state, strict=True) if n != now
-            )
+            down = sum(s - n for s, n, now in zip(sizes, less, state, strict=True) if n != now)
             inflow.append((less, down * repairs))
     return rate, inflow, begins

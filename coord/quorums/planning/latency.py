@@ -5,7 +5,8 @@ quorum. Without delays, replies take exponentially distributed times, and result
 their mean.
 
 A fail-over, after the silence that starts it, takes three round trips without the old leader. The
-pre-vote and the promises each need an election quorum, and the history a replication quorum.
+pre-vote and the promises each need an election quorum, and the history a replication quorum. Each
+wait is a mean over all leaders; that of a fail-over is infinite if no leader can be established.
 """
 
 from collections.abc import Iterable
@@ -32,8 +33,7 @@ class Delays:
     """How long messages take."""
 
     ms: tuple[tuple[float, ...], ...] = attrs.field(validator=_is_square)
-    """Row i, column j is the one-way delay from voter i to voter j. The diagonal holds disk
-    writes."""
+    """Row i, column j: the one-way delay from voter i to voter j. The diagonal: disk writes."""
 
     @property
     def count(self) -> int:
@@ -46,18 +46,8 @@ class Delays:
         return there + self.ms[other][other]
 
 
-@attrs.frozen
-class Waits:
-    """Means over all leaders, each as likely as the others."""
-
-    commit: float
-    """From the proposal until a replication quorum has replied."""
-    failover: float
-    """From the election's start until the new leader is established; infinite if it never is."""
-
-
-def measured_waits(system: QuorumSystem, delays: Delays) -> Waits:
-    """Return the waits in ms."""
+def measured_waits(system: QuorumSystem, delays: Delays) -> tuple[float, float]:
+    """Return the wait of a commit and that of a fail-over, in ms."""
     voters = range(len(system.members))
     commits = [_reached_ms(system, delays, leader, voters, system.replicates) for leader in voters]
     failovers = []
@@ -67,25 +57,15 @@ def measured_waits(system: QuorumSystem, delays: Delays) -> Waits:
             elects = _reached_ms(system, delays, candidate, alive, system.elects)
             synchronised = _reached_ms(system, delays, candidate, alive, system.replicates)
             failovers.append(2 * elects + synchronised)
-    return Waits(fmean(commits), fmean(failovers) if failovers else inf)
+    return fmean(commits), fmean(failovers) if failovers else inf
 
 
-@attrs.frozen
-class ClientWaits:
-    """How long a client waits for a write, in ms, averaged over the replicas that it may use."""
-
-    led: float
-    """Through the leader, averaged over all leaders."""
-    fast: float
-    """On the fast path, without collisions."""
-
-
-def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> ClientWaits:
-    """Return how long a client waits for a write, through the leader and on the fast path."""
+def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> tuple[float, float]:
+    """Return a client's mean wait for a write, in ms: through the leader, and on the fast path."""
     voters = range(len(system.members))
     led = [_led_ms(system, delays, at, leader) for at in voters for leader in voters]
     alone = [_reached_ms(system, delays, at, voters, fast) for at in voters]
-    return ClientWaits(fmean(led), fmean(alone))
+    return fmean(led), fmean(alone)
 
 
 def _led_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> float:
@@ -116,23 +96,22 @@ def _reached_ms(
     return inf
 
 
-def random_waits(classes: Classes, elects: set[State], commits: set[State]) -> Waits:
-    """Return the waits in units of the mean delay of a reply."""
+def random_waits(classes: Classes, elects: set[State], commits: set[State]) -> tuple[float, float]:
+    """Return the wait of a commit and that of a fail-over, in mean delays of a reply."""
     sizes = classes.sizes
     count = sum(sizes)
     commit = failover = 0.0
     for leader in range(len(sizes)):
-        weight = sizes[leader] / count
-        commit += weight * _mean_wait(_one(sizes, leader), sizes, commits)
+        own = tuple([int(n == leader) for n in range(len(sizes))])
+        commit += sizes[leader] / count * _mean_wait(own, sizes, commits)
         for dead in range(len(sizes)):
-            alive = _less(sizes, dead)
+            alive = tuple([size - (n == dead) for n, size in enumerate(sizes)])
             if not alive[leader] or count == 1:
                 continue
             weight = sizes[dead] / count * alive[leader] / (count - 1)
-            own = _one(sizes, leader)
             failover += weight * 2 * _mean_wait(own, alive, elects)
             failover += weight * _mean_wait(own, alive, commits)
-    return Waits(commit, failover if count > 1 else inf)
+    return commit, failover if count > 1 else inf
 
 
 def _mean_wait(own: State, alive: State, suffices: set[State]) -> float:
@@ -149,11 +128,3 @@ def _mean_wait(own: State, alive: State, suffices: set[State]) -> float:
         share = ways(others, state) / comb(total, replied)
         wait += share / (total - replied)
     return wait
-
-
-def _one(sizes: State, place: int) -> State:
-    return tuple([int(n == place) for n in range(len(sizes))])
-
-
-def _less(sizes: State, place: int) -> State:
-    return tuple([size - (n == place) for n, size in enumerate(sizes)])

@@ -21,21 +21,14 @@ PIVOTS_MAX = 10_000
 
 def load(minimal: Sequence[State], sizes: State) -> float:
     """Return the load of a side with these minimal quorums: 1/N to 1."""
-    rows = [
-        [state[place] / size for state in minimal] + [float(r == place) for r in range(len(sizes))]
-        for place, size in enumerate(sizes)
-    ]
-    return 1 / greatest_sum(rows, len(minimal))
-
-
-def greatest_sum(rows: list[list[float]], count: int) -> float:
-    """Return the greatest sum of the first `count` variables with each row at most 1.
-
-    A row holds a coefficient for each variable, and then one for each row's slack.
-    """
-    tableau = [[*row, 1.0] for row in rows]
-    goal = [-1.0] * count + [0.0] * (len(rows) + 1)
-    basis = list(range(count, count + len(rows)))
+    count = len(minimal)
+    tableau = []
+    for place, size in enumerate(sizes):
+        shares = [state[place] / size for state in minimal]
+        slacks = [float(other == place) for other in range(len(sizes))]
+        tableau.append([*shares, *slacks, 1.0])
+    goal = [-1.0] * count + [0.0] * (len(sizes) + 1)
+    basis = list(range(count, count + len(sizes)))
     for _ in range(PIVOTS_MAX):
         entering = next((n for n, value in enumerate(goal[:-1]) if value < -EPSILON), None)
         if entering is None:
@@ -48,7 +41,7 @@ def greatest_sum(rows: list[list[float]], count: int) -> float:
         place = min(ratios)[2]
         basis[place] = entering
         _pivot(tableau, goal, place, entering)
-    return goal[-1]
+    return 1 / goal[-1]
 
 
 def _pivot(tableau: list[list[float]], goal: list[float], place: int, entering: int) -> None:

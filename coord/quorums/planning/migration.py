@@ -86,10 +86,6 @@ def _way(
 
 
 def _step(before: QuorumSystem, after: QuorumSystem, gone: frozenset[int]) -> Step:
-    joins, leaves = (
-        set(after.members) - set(before.members),
-        set(before.members) - set(after.members),
-    )
     bodies = [LiveVoters(system, frozenset(system.members) - gone) for system in (before, after)]
     obstacles = [
         shortage(body.system, body.up, has_leader=True)
@@ -97,8 +93,8 @@ def _step(before: QuorumSystem, after: QuorumSystem, gone: frozenset[int]) -> St
         if not body.system.is_replication_quorum(body.up)
     ]
     return Step(
-        joins=next(iter(joins), 0),
-        leaves=next(iter(leaves), 0),
+        joins=min(set(after.members) - set(before.members), default=0),
+        leaves=min(set(before.members) - set(after.members), default=0),
         quorums=after.text,
         is_other_system=after.text != before.text,
         during=tolerance(*bodies),

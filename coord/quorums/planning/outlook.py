@@ -15,8 +15,7 @@ class Ability:
     commits: bool
     """A live leader can commit: a replication quorum is up."""
     reads: bool
-    """A live leader can confirm reads: it can commit, and the replicas meet every election
-    quorum."""
+    """A live leader can commit and confirm reads: the replicas also meet every election quorum."""
     elects: bool
     """A candidate can get its promises: an election quorum is up."""
 

@@ -5,7 +5,7 @@ from hypothesis import given
 
 from coord.quorums import parse
 from coord.quorums.planning import Analysis, Assumptions, Delays, TooLargeError, analyse
-from coord.quorums.planning.classes import Classes
+from coord.quorums.planning.classes import Classes, ways
 from tests.quorums import drawn
 
 
@@ -58,7 +58,9 @@ def test_replicas_of_one_class_can_stand_for_each_other(system):
         for chosen in drawn.subsets(len(system.members)):
             state = tuple(sum(chosen >> r & 1 for r in alike) for alike in classes.members)
             assert (state in states) == drawn.meaning(side, chosen)
-        assert sum(map(classes.ways, states)) == len(drawn.sufficient(side, len(system.members)))
+        assert sum(ways(classes.sizes, each) for each in states) == len(
+            drawn.sufficient(side, len(system.members))
+        )
 
 
 def test_a_system_of_the_largest_size_has_figures_unless_too_many_replicas_differ():
