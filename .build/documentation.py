@@ -33,7 +33,7 @@ MACHINERY = {
     "Stat": "of read",
     "Timing": "plus",
     "Znode": "read",
-    "Ensemble": "keep_running meet running",
+    "Ensemble": "keep_running",
 }
 """What is public among the modules of the library, and not for its users."""
 

@@ -38,7 +38,6 @@ from coord.client.recipes.discovery import (
 )
 from coord.client.recipes.election import Backoff, Observation, Term, run_leader
 from coord.client.recipes.fence import StoredFence
-from coord.client.recipes.health import CHECK_SECONDS, HealthCheck
 from coord.client.recipes.keeping import KEPT_SECONDS, Kept, keeping
 from coord.client.recipes.layouts import (
     ELECTIONS,
@@ -54,17 +53,11 @@ from coord.client.recipes.lease import Lease, LeaseContender, leased
 from coord.client.recipes.leftovers import Janitor
 from coord.client.recipes.lines import Lines
 from coord.client.recipes.locks import Held, ReadHeld, hold, hold_all
-from coord.client.recipes.membership import Member, Members, membership
+from coord.client.recipes.membership import CHECK_SECONDS, HealthCheck, Member, Members, membership
 from coord.client.recipes.queue import Queue
 from coord.client.recipes.semaphore import Semaphore
 from coord.client.recipes.values import Counter, Value
-from coord.client.recipes.work_queue import (
-    ATTEMPTS,
-    BUCKET_ENTRIES,
-    Claims,
-    QueuePaths,
-    WorkQueue,
-)
+from coord.client.recipes.work_queue import ATTEMPTS, BUCKET_ENTRIES, Claims, WorkQueue
 from coord.client.scopes import is_made_of, scope
 from coord.client.servers import open_any
 from coord.client.session import Clock, ExportedSession, Prove, Session
@@ -676,9 +669,9 @@ class Client(Operations):
             refuse_no_number(name, number)
             if number < 1:
                 raise ValueError(f"{name} must be 1 at least, not {number}")
-        places = QueuePaths.below(self._below_root(path))
-        claims = Claims(*self._shared(prove), places, attempts, self._full)
-        return WorkQueue(path, self._calls, places, claims, bucket_entries)
+        root = self._below_root(path)
+        claims = Claims(*self._shared(prove), root, attempts, self._full)
+        return WorkQueue(path, self._calls, root, claims, bucket_entries)
 
     def lease(
         self, path: str, seconds: float, data: bytes = b"", *, wait: bool | float = True

@@ -6,9 +6,8 @@ from types import SimpleNamespace
 import trio
 
 from coord.client.testing.chance import decided_by
-from coord.client.testing.connections import ClientStream
+from coord.client.testing.connections import ClientStream, Mishap
 from coord.client.testing.loop import Loop
-from coord.client.testing.mishaps import Mishap
 from coord.virtual.disk import MemoryDisk
 from coord.virtual.network import Pipe, VirtualNetwork
 from coord.virtual.process import leader_among

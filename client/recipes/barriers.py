@@ -1,7 +1,8 @@
 """Barriers, which stay closed until a client opens them; and double barriers.
 
 A barrier is closed while its znode exists. The znode is persistent, so the barrier stays closed if
-the client that closed it dies. kazoo's Barrier and Curator's DistributedBarrier use the same znode.
+the client that closed it dies. Its data is that client's marker. kazoo's Barrier and Curator's
+DistributedBarrier use the same znode.
 
 1. `wait` syncs first, and returns only when a server says that the znode is missing. A client that
    was told of a closed barrier therefore finds it closed. A lost connection or session lets nobody
@@ -33,7 +34,7 @@ counted until its session expires. A member that dies or fails inside does not h
 and the barrier does not tell them of the failure.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
 
@@ -42,26 +43,19 @@ import attrs
 from coord.client.calls import Calls, once_permitted, until_answered
 from coord.client.errors import ReplyLost
 from coord.client.recipes import multi
-from coord.client.recipes.holding import Acquirer, Place
+from coord.client.recipes.holding import Acquirer
 from coord.client.recipes.layouts import BARE_KAZOO
-from coord.client.recipes.leftovers import Janitor, Leftover, SharedName
+from coord.client.recipes.leftovers import Janitor, Place, SharedName
 from coord.client.recipes.locks import Held
 from coord.client.recipes.queue import Displaced, join, wait_until_gone
 from coord.client.scopes import scope
 from coord.client.session import Session
 from coord.client.waiting import waiting_for
 from coord.client.watch_registry import WatchSet
-from coord.client.znodes import new_marker
+from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, WatcherType
-
-
-@define(eq=False)
-class BarrierZnode(SharedName):
-    """The persistent znode of a closed barrier. Its data is the marker of the client's block."""
-
-    is_owned = False
 
 
 @frozen
@@ -117,11 +111,7 @@ class Barrier:
         return await self._calls.exists(self._full) is not None
 
     async def wait(self) -> None:
-        """Wait until it is open.
-
-        with trio.fail_after(60):
-            await zk.barrier("/migration").wait()
-        """
+        """Wait until it is open."""
         waiter = self._calls.watches.wait_for(self._full, WatcherType.DATA)
         try:
             # A server that lags behind or is cut off must not let anybody through.
@@ -139,14 +129,11 @@ class Barrier:
     async def closed(self) -> AsyncIterator[None]:
         """Keep it closed while a block runs. Raises NodeExists when it was closed already.
 
-            async with zk.barrier("/migration").closed():
-                await migrate()
-
         However the block ends, the barrier opens: at once, or as soon as there is a connection.
         """
         session = await self._calls.loop.attached()
         parent = self._full.rpartition("/")[0]
-        znode = BarrierZnode(session, parent or "/", new_marker(), self._full)
+        znode = SharedName(session, parent or "/", new_marker(), self._full, is_owned=False)
         try:
             if not await self._close(znode.marker):
                 raise NodeExists(self.path)
@@ -170,21 +157,8 @@ class Barrier:
                 return True
 
 
-# Double barriers.
-
-
 COUNT_MAX = 1000
 """The most members of a round. Their checks easily fit into one multi."""
-
-
-@define(eq=False)
-class Participant(Place):
-    """A member's place at a double barrier."""
-
-    round: tuple[str, ...] = attrs.field(default=(), init=False)
-    """The names of the members of the round."""
-    version: int = attrs.field(default=0, init=False)
-    """The version of the znode `round` when the round began."""
 
 
 @define(eq=False)
@@ -208,13 +182,12 @@ class DoubleBarrier(Acquirer):
     """Enters and leaves one double barrier."""
 
     parent: str
-    count: int = attrs.field()
+    count: int
     """How many members begin together."""
 
-    @count.validator
-    def _check_count(self, _attribute: object, count: int) -> None:
-        if not 1 <= count <= COUNT_MAX:
-            raise ValueError(f"a round has 1 to {COUNT_MAX} members, not {count}")
+    def __attrs_post_init__(self) -> None:
+        if not 1 <= self.count <= COUNT_MAX:
+            raise ValueError(f"a round has 1 to {COUNT_MAX} members, not {self.count}")
 
     @property
     def members(self) -> str:
@@ -226,54 +199,47 @@ class DoubleBarrier(Acquirer):
         """The znode of the round."""
         return f"{self.parent}/round"
 
-    async def enter(self) -> Participant:
-        """Join, and wait until a round begins with us. A cancellation leaves nothing behind."""
-        await self._refuse_kazoos()
-        while True:
-            session = await self.calls.loop.attached()
-            member = Participant(Leftover(session, self.members, new_marker()))
-            with suppress(SessionExpired, Displaced):
-                async with self._attempt(member):
-                    path = f"{self.members}/{member.leftover.marker}-"
-                    flag = CreateFlag.EPHEMERAL_SEQUENTIAL
-                    create = partial(self.calls.create, path, b"", flag, session=session)
-                    await join(self.calls, member, create)
-                    await self._wait_for_round(member)
-                return member
-
-    async def _refuse_kazoos(self) -> None:
-        """Raise ValueError while somebody waits here with kazoo's DoubleBarrier."""
+    async def enter(self) -> tuple[Place, Znode]:
+        """Join, and wait until a round begins with us; return our place and the znode `round`."""
         if any(map(BARE_KAZOO.fullmatch, await self.calls.names(self.parent))):
             path = self.calls.user_path(self.parent)
             raise ValueError(f"kazoo has a double barrier at {path}: take another path")
+        while True:
+            session = await self.calls.loop.attached()
+            member = Place(session, self.members, new_marker())
+            with suppress(SessionExpired, Displaced):
+                async with self._attempt(member):
+                    path = f"{self.members}/{member.marker}-"
+                    flag = CreateFlag.EPHEMERAL_SEQUENTIAL
+                    create = partial(self.calls.create, path, b"", flag, session=session)
+                    await join(self.calls, member, create)
+                    begun = await self._wait_for_round(member)
+                return member, begun
 
-    async def end_round(
-        self, names: Sequence[str], version: int, session: Session | None = None
-    ) -> None:
+    async def end_round(self, begun: Znode, session: Session | None = None) -> None:
         """Wait until the members of a round have left, and let the next one begin (rule 3)."""
-        for name in names:
+        for name in begun.data.decode().split():
             await wait_until_gone(self.calls, f"{self.members}/{name}", session)
         with suppress(BadVersion, NoNode):
-            await until_answered(partial(self.calls.set, self.round, b"", version))
+            await until_answered(partial(self.calls.set, self.round, b"", begun.stat.version))
 
-    async def _wait_for_round(self, member: Participant) -> None:
+    async def _wait_for_round(self, member: Place) -> Znode:
         session = member.session
         with WatchSet(self.calls.watches) as watched:
             while True:
                 watched.begin()
                 watched.expect(self.round, WatcherType.DATA)
                 znode = await self.calls.get_or_create(self.round, watch=True, session=session)
-                inside = tuple(znode.data.decode().split())
+                inside = znode.data.decode().split()
                 if member.name in inside:
-                    member.round = inside
-                    member.version, member.token = znode.stat.version, znode.stat.mzxid
-                    return
+                    member.token = znode.stat.mzxid
+                    return znode
                 if inside:
-                    await self.end_round(inside, znode.stat.version, session)
+                    await self.end_round(znode, session)
                 elif not await self._begin(member, znode.stat.version, watched):
                     await watched.wait()
 
-    async def _begin(self, member: Participant, version: int, watched: WatchSet) -> bool:
+    async def _begin(self, member: Place, version: int, watched: WatchSet) -> bool:
         """Begin a round, if there are enough members; False: wait for more."""
         session = member.session
         watched.expect(member.path, WatcherType.DATA)
@@ -295,10 +261,11 @@ class DoubleBarrier(Acquirer):
 async def entered(barrier: DoubleBarrier, path: str) -> AsyncIterator[Round]:
     """Enter, run the body, and leave together with the others; at once when the body fails."""
     with waiting_for(f"the others to enter the barrier {path}", barrier.calls.loop):
-        member = await barrier.enter()
-    held = Round(path, member.token, source=barrier, place=member,
-                 number=member.round.index(member.name), count=len(member.round))  # fmt: skip
+        member, begun = await barrier.enter()
+    names = begun.data.decode().split()
+    number = names.index(member.name)
+    held = Round(path, member.token, source=barrier, place=member, number=number, count=len(names))
     async with held.block():
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
-        await barrier.end_round(member.round, member.version)
+        await barrier.end_round(begun)

@@ -64,21 +64,16 @@ class Instance:
     weight: its share of the work, relative to the other instances.
     draining: whether it takes no new work, because it will end soon.
     labels: any other facts, such as its zone or version.
-    name: the name of its znode; optional.
+    name: the name of its znode; "" before it has one.
 
     Raises ValueError for an invalid field, such as a weight that is not above 0.
     """
 
     address: str = attrs.field(validator=attrs.validators.instance_of(str))
-    """Where it is, as "host:port" or a URL."""
     weight: float = attrs.field(default=1.0)
-    """Its share of the work, relative to the other instances."""
     draining: bool = attrs.field(default=False, validator=attrs.validators.instance_of(bool))
-    """Whether it takes no new work, because it will end soon."""
     labels: Mapping[str, str] = attrs.field(factory=dict)
-    """Any other facts, such as its zone or version."""
     name: str = attrs.field(default="", kw_only=True)
-    """The name of its znode; "" before it has one."""
 
     @weight.validator
     def _check_weight(self, _attribute: object, weight: float) -> None:
@@ -100,13 +95,12 @@ class Instance:
 
     @classmethod
     def decode(cls, name: str, data: bytes) -> "Instance":
-        """Return the instance that a znode describes; raise ValueError that says what is wrong.
+        """Return the instance that a znode of this `name` and `data` describes.
 
             data, _ = await zk.get("/services/web/a")
             print(Instance.decode("a", data).address)
 
-        name: the znode's name.
-        data: the znode's data.
+        Raises a ValueError that says what is wrong.
         """
         raw = json.loads(data)
         if not isinstance(raw, dict) or "address" not in raw:
@@ -196,6 +190,8 @@ class Discovery:
         async with zk.discover("/services/web") as web:
             with web.using() as instance:
                 await ask(instance.address)
+            for each in web.instances:
+                print(each.name, each.address, web.is_ejected(each), web.stale_since)
 
     An exception that leaves the block of `using` counts as a failure of the instance.
     """
@@ -224,23 +220,13 @@ class Discovery:
 
     @property
     def instances(self) -> list[Instance]:
-        """All instances, including draining and ejected ones, sorted by name.
-
-        async with zk.discover("/services/web") as web:
-            for each in web.instances:
-                print(each.name, each.address, web.is_ejected(each))
-        """
+        """All instances, including draining and ejected ones, sorted by name."""
         self._refresh()
         return [self._usages[name].instance for name in sorted(self._usages)]
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while it is up to date.
-
-        async with zk.discover("/services/web") as web:
-            if web.stale_since is not None:
-                print("known last", trio.current_time() - web.stale_since, "s ago")
-        """
+        """Since when changes may be missing, by trio.current_time(); None while up to date."""
         return self._cache.stale_since
 
     def pick(
@@ -259,11 +245,7 @@ class Discovery:
     def using(
         self, key: str = "", *, where: Callable[[Instance], bool] = lambda _instance: True
     ) -> Iterator[Instance]:
-        """Pick an instance for a block, and count the block's success or failure.
-
-        key: as for `pick`.
-        where: as for `pick`.
-        """
+        """Pick an instance for a block, by `key` and `where` as `pick` does; count the outcome."""
         usage = self._pick(key, where)
         usage.in_use += 1
         try:
@@ -277,10 +259,7 @@ class Discovery:
             usage.in_use -= 1
 
     async def wait(self, key: str = "") -> Instance:
-        """Wait until there is an instance, and pick one.
-
-        key: as for `pick`.
-        """
+        """Wait until there is an instance, and pick one. `key` is as for `pick`."""
         while True:
             seen = self._cache.published
             try:
@@ -294,31 +273,23 @@ class Discovery:
                 return instance
 
     def failed(self, instance: Instance) -> None:
-        """Count a failure of an instance that was picked without `using`.
+        """Count a failure of an `instance` that was picked without `using`.
 
-            async with zk.discover("/services/web") as web:
-                instance = await web.wait()
-                web.failed(instance)
-                web.succeeded(instance)
-
-        instance: what `pick` or `wait` returned.
+        async with zk.discover("/services/web") as web:
+            instance = await web.wait()
+            web.failed(instance)
+            web.succeeded(instance)
         """
         if instance.name in self._usages:
             self._failed(self._usages[instance.name])
 
     def succeeded(self, instance: Instance) -> None:
-        """Count a success of an instance that was picked without `using`.
-
-        instance: what `pick` or `wait` returned.
-        """
+        """Count a success of an `instance` that was picked without `using`."""
         if instance.name in self._usages:
             self._succeeded(self._usages[instance.name])
 
     def is_ejected(self, instance: Instance) -> bool:
-        """Whether an instance is being skipped because of its failures.
-
-        instance: what `pick` or `wait` returned.
-        """
+        """Whether an `instance` is being skipped because of its failures."""
         usage = self._usages.get(instance.name)
         return usage is not None and usage.ejected_until > trio.current_time()
 

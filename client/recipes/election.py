@@ -1,7 +1,4 @@
-"""Elections: a leader's term, observing the leader, and standing again after each loss.
-
-A term is a hold, like a lock: see `locks`.
-"""
+"""Elections: a leader's term, observing the leader, and standing again after each loss."""
 
 import random
 from collections.abc import Awaitable, Callable, Iterator
@@ -38,7 +35,7 @@ class Backoff:
 
         await zk.run_leader("/svc", serve, restart=Backoff(first=0.5, longest=60))
 
-    `Backoff(first=0.5, longest=60)` waits about 0.5 s, 1 s, 2 s, ... up to a minute.
+    That waits about 0.5 s, 1 s, 2 s, ... up to a minute.
 
     first: the limit of the first pause, in seconds.
     longest: the limit of every pause, in seconds.
@@ -49,13 +46,9 @@ class Backoff:
     """
 
     first: float = attrs.field(default=0.1, validator=gt(0))
-    """The limit of the first pause, in seconds."""
     longest: float = attrs.field(default=30.0, validator=gt(0))
-    """The limit of every pause, in seconds."""
     factor: float = attrs.field(default=2.0, validator=ge(1))
-    """Each limit is this many times the one before."""
     times: int | None = attrs.field(default=None, validator=attrs.validators.optional(ge(0)))
-    """After how many pauses to give up; None: never."""
 
     def pauses(self) -> Iterator[float]:
         """Yield the pauses in seconds. Each is random, between half its limit and the limit.
@@ -84,6 +77,7 @@ class Term(Held):
     """A leadership while its block runs.
 
     async with zk.lead("/svc", b"host:80") as term:
+        print(term.value)
         await serve(term)
     """
 
@@ -96,21 +90,15 @@ class Term(Held):
 
     @property
     def value(self) -> bytes:
-        """The data that this leader publishes. `observe` yields it as `Leader.data`.
-
-        async with zk.lead("/svc", b"host:80") as term:
-            print(term.value)
-        """
+        """The data that this leader publishes. `observe` yields it as `Leader.data`."""
         return self._value
 
     async def update(self, data: bytes) -> None:
-        """Publish other data; return when they are written.
+        """Publish other `data` to observers; return when they are written.
 
             async with zk.lead("/svc", b"starting") as term:
                 await warm_up()
                 await term.update(b"host:80")
-
-        data: what `observe` yields from now on.
 
         Raises LockLost when the term's znode is gone, and SessionChanged when its session has
         ended. A cancelled call may still write: `value` shows the new data once the server has
@@ -123,7 +111,7 @@ class Term(Held):
                 self._value = data
 
         await self._write(self._place.path, data, take)
-        for alias in self._place.leftover.aliases:
+        for alias in self._place.aliases:
             await self._write(alias, data)
 
     async def _write(

@@ -17,7 +17,7 @@ go through `held.client` or `held.transaction()`.
 
 from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
-from typing import Self
+from typing import Self, TypeVar
 
 import attrs
 import trio
@@ -31,7 +31,7 @@ from coord.client.errors import (
     NothingToGuard,
     SessionChanged,
 )
-from coord.client.recipes.leftovers import Janitor, Leftover
+from coord.client.recipes.leftovers import Janitor, Place
 from coord.client.recipes.lines import Lines, Turn
 from coord.client.scopes import scope
 from coord.client.session import Prove, Session
@@ -39,33 +39,7 @@ from coord.client.standstill import watch_end
 from coord.client.transactions import Guard
 from coord.frozen import define, frozen
 
-
-@define(eq=False)
-class Place:
-    """The znode by which a client waits for something, or holds it."""
-
-    leftover: Leftover
-    """Deletes the znode."""
-    path: str = ""
-    token: int = 0
-    """The zxid at which the place was taken: greater than that of every earlier place."""
-    turn: Turn | None = None
-    """The turn among this client's tasks, if they stand in line for it."""
-
-    @property
-    def session(self) -> Session:
-        """The session that took the place."""
-        return self.leftover.session
-
-    @property
-    def name(self) -> str:
-        """The znode's name."""
-        return self.path.rpartition("/")[2]
-
-    @property
-    def paths(self) -> tuple[str, ...]:
-        """The znode, and the aliases by which other libraries see it."""
-        return self.path, *self.leftover.aliases
+AnyPlace = TypeVar("AnyPlace", bound=Place)
 
 
 @frozen
@@ -90,13 +64,13 @@ class Acquirer:
     async def release(self, place: Place) -> bool:
         """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
         try:
-            return await self.janitor.remove(place.leftover)
+            return await self.janitor.remove(place)
         finally:
             if place.turn is not None:
                 place.turn.leave()
                 place.turn = None
 
-    async def _in_turn(self, turn: Turn, taking: Awaitable[Place]) -> Place:
+    async def _in_turn(self, turn: Turn, taking: Awaitable[AnyPlace]) -> AnyPlace:
         """Pass a task's turn on to the place that it takes; leave the line if that fails."""
         try:
             place = await taking
@@ -113,7 +87,7 @@ class Acquirer:
             yield
             await self._prove(place.session)
         except BaseException:
-            await self.janitor.remove(place.leftover)
+            await self.janitor.remove(place)
             raise
 
     async def _prove(self, session: Session) -> None:
@@ -196,7 +170,7 @@ class BaseHold:
 
     async def given_back(self) -> None:
         """Wait until the body has ended and the znode is gone. For the client's own use."""
-        await self._place.leftover.done.wait()
+        await self._place.done.wait()
 
     @scope
     async def block(self) -> AsyncIterator[Self]:
@@ -212,10 +186,10 @@ class BaseHold:
             if self._seconds_proved() <= 0:
                 self.lose(self._overdue())
         finally:
-            self._place.leftover.is_unwanted = True  # rule 3
+            self._place.is_unwanted = True  # rule 3
             await self._stop_watching()
             is_gone = await self._source.release(self._place)
-        self._released(was_missing=is_gone and self._place.leftover.was_missing)
+        self._released(was_missing=is_gone and self._place.was_missing)
         if self._reason is not None:
             lost = self._error(self._reason)
             if error is not None:
@@ -260,7 +234,7 @@ class BaseHold:
 
     @property
     def _is_released(self) -> bool:
-        return self._place.leftover.is_unwanted
+        return self._place.is_unwanted
 
     def _demand_block(self) -> None:
         if self._is_released:

@@ -32,9 +32,7 @@ KEPT_SECONDS = 30.0
 
 @define(eq=False)
 class KeptZnode(SharedName):
-    """The kept znode, which may exist."""
-
-    is_owned = False
+    """The kept znode, and what this client has written to it."""
 
     data: bytes = attrs.field(default=b"", init=False)
     """The data for the next write."""
@@ -109,7 +107,7 @@ async def keeping(
 ) -> AsyncIterator[Kept]:
     """Keep a znode while the body runs."""
     parent, _, name = full.rpartition("/")
-    znode = KeptZnode(await calls.loop.attached(), parent, name, full)
+    znode = KeptZnode(await calls.loop.attached(), parent, name, full, is_owned=False)
     kept = Kept(calls, znode, calls.user_path(full), seconds)
     renewing = trio.CancelScope()
     try:

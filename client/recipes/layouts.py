@@ -153,17 +153,6 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     return _COORD._replace(aliases=aliases, sign=_SIGN)
 
 
-_COORD_LOCK = _known_as({"write": ("__lock__", "-lock-")})
-_COORD_ELECTION = _known_as({"write": ("__lock__", "-latch-", "-lock-")})
-_COORD_SHARED = _known_as(
-    {
-        "write": ("__lock__", "-__WRIT__"),
-        "read": ("__rlock__", "-__READ__"),
-        "upgrade": ("__lock__", "-__WRIT__"),
-    }
-)
-
-
 def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) -> Layout:
     """Return the layout of another library: a name is the prefix, a tag and the number.
 
@@ -175,16 +164,39 @@ def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) 
     return Layout(prefixes, pattern, tags, dashes=is_curator, container=is_curator)
 
 
-_KAZOO = _theirs("{marker}", {"__lock__": "write"})
-_KAZOO_SHARED = _theirs(
-    "{marker}", {"__lock__": "write", "__rlock__": "read", "-up__lock__": "upgrade"}
-)
 _curators = partial(_theirs, "_c_{marker}-", is_curator=True)
-_CURATOR = _curators({"lock-": "write"})
-_CURATOR_SHARED = _curators({"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"})
-_CURATOR_LATCH = _curators({"latch-": "write"})
-# go-zookeeper takes Curator's and kazoo's names for contenders too.
-_ZK = _theirs("_c_{marker}-", {"lock-": "write", "__": "write"})._replace(sign=_SIGN)
+
+LOCKS: dict[LayoutName, Layout] = {
+    "coord": _known_as({"write": ("__lock__", "-lock-")}),
+    "kazoo": _theirs("{marker}", {"__lock__": "write"}),
+    "curator": _curators({"lock-": "write"}),
+    # go-zookeeper takes Curator's and kazoo's names for contenders too.
+    "zk": _theirs("_c_{marker}-", {"lock-": "write", "__": "write"})._replace(sign=_SIGN),
+}
+
+_WRITER = ("__lock__", "-__WRIT__")
+
+SHARED: dict[LayoutName, Layout] = {
+    "coord": _known_as({"write": _WRITER, "read": ("__rlock__", "-__READ__"), "upgrade": _WRITER}),
+    "kazoo": _theirs(
+        "{marker}", {"__lock__": "write", "__rlock__": "read", "-up__lock__": "upgrade"}
+    ),
+    "curator": _curators({"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"}),
+}
+"""Read/write locks."""
+
+ELECTIONS: dict[LayoutName, Layout] = {
+    "coord": _known_as({"write": ("__lock__", "-latch-", "-lock-")}),
+    "kazoo": LOCKS["kazoo"],
+    "curator": _curators({"latch-": "write"}),
+}
+
+SEEN: dict[LayoutName, Layout] = {
+    **LOCKS,
+    "kazoo": SHARED["kazoo"],
+    "curator": _curators(_CURATOR_TAGS),
+}
+"""The layouts by which `describe_lock` parses contenders of every kind."""
 
 _GO = lazy_pattern(rf"_c_(?!{_SIGN})[0-9a-f]{{32}}-lock-\d{{10,}}")
 _UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
@@ -198,36 +210,6 @@ def may_be_go(name: str) -> bool:
 def is_surely_go(name: str) -> bool:
     """Whether this znode is go-zookeeper's: our markers are UUIDs, and 63 in 64 of Go's are not."""
     return may_be_go(name) and _UUID4.match(name) is None
-
-
-LOCKS: dict[LayoutName, Layout] = {
-    "coord": _COORD_LOCK,
-    "kazoo": _KAZOO,
-    "curator": _CURATOR,
-    "zk": _ZK,
-}
-
-SHARED: dict[LayoutName, Layout] = {
-    "coord": _COORD_SHARED,
-    "kazoo": _KAZOO_SHARED,
-    "curator": _CURATOR_SHARED,
-}
-"""Read/write locks."""
-
-ELECTIONS: dict[LayoutName, Layout] = {
-    "coord": _COORD_ELECTION,
-    "kazoo": _KAZOO,
-    "curator": _CURATOR_LATCH,
-}
-
-
-SEEN: dict[LayoutName, Layout] = {
-    "coord": _COORD_LOCK,
-    "kazoo": _KAZOO_SHARED,
-    "curator": _curators(_CURATOR_TAGS),
-    "zk": _ZK,
-}
-"""The layouts by which `describe_lock` parses contenders of every kind."""
 
 
 class SemaphoreLayout(NamedTuple):
@@ -264,7 +246,7 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
     ),
     "kazoo": SemaphoreLayout(
         door="{path}-__lock__",
-        door_layout=_KAZOO,
+        door_layout=LOCKS["kazoo"],
         permits="{path}",
         prefix="{marker}",
         sequential=False,
@@ -272,7 +254,7 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
     ),
     "curator": SemaphoreLayout(
         door="{path}/locks",
-        door_layout=_CURATOR,
+        door_layout=LOCKS["curator"],
         permits="{path}/leases",
         prefix="_c_{marker}-lease-",
         sequential=True,
@@ -302,9 +284,10 @@ def is_of_a_hold(path: str) -> bool | str:
     """
     if _OF_A_HOLD.search(path) is not None:
         return True
-    found = ((each.fullmatch(path), other) for each, other in _BESIDE.items())
-    beside = (match.expand(other) for match, other in found if match is not None)
-    return next(beside, False)
+    for pattern, witness in _BESIDE.items():
+        if match := pattern.fullmatch(path):
+            return match.expand(witness)
+    return False
 
 
 AnyLayout = TypeVar("AnyLayout", Layout, SemaphoreLayout)

@@ -37,8 +37,8 @@ import trio
 from coord.client.calls import Calls, once_permitted, until_answered
 from coord.client.errors import CLOSED, ClientClosed, LockLost, ReplyLost
 from coord.client.recipes import lease_holder, multi
-from coord.client.recipes.holding import Acquirer, BaseHold, Place
-from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.holding import Acquirer, BaseHold
+from coord.client.recipes.leftovers import Place
 from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.queue import Queue
 from coord.client.scopes import scope
@@ -61,20 +61,13 @@ LOOK_SECONDS = 1.0
 
 
 @define(eq=False)
-class LeaseTerm(Leftover):
+class LeaseTerm(Place):
     """The znodes of a term. They are persistent, so the client must delete them."""
-
-    is_owned = False
 
     sent_at: float = attrs.field(default=0.0, init=False)
     """When the last answered renewal was sent, by the client's clock."""
     ahead: float = attrs.field(default=0.0, init=False)
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
-
-    @property
-    def name(self) -> str:
-        """The name of its znode."""
-        return f"term-{self.marker}"
 
     async def take_away(self, calls: Calls) -> None:
         """Release the lease; raise NoNode when this term is not the current one."""
@@ -109,7 +102,7 @@ class Lease(BaseHold):
 
     seconds: float
     """How long each renewal lasts."""
-    _term: LeaseTerm = attrs.field(repr=False)
+    _place: LeaseTerm = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _source: "LeaseContender" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
@@ -124,7 +117,7 @@ class Lease(BaseHold):
         return self._scope
 
     def _deadline(self) -> float:
-        return self._term.sent_at + self.seconds * (1 - DRIFT - MARGIN)
+        return self._place.sent_at + self.seconds * (1 - DRIFT - MARGIN)
 
     def _overdue(self) -> str:
         return super()._overdue() if self._calls.loop.is_forked else "its last renewal is too old"
@@ -164,17 +157,17 @@ class Lease(BaseHold):
 
     async def _renew_when_due(self) -> None:
         clock = self._calls.loop.settings.clock
-        due_in = self._term.sent_at + self.seconds / 3 - clock()
+        due_in = self._place.sent_at + self.seconds / 3 - clock()
         if due_in > 0:
             await trio.sleep(min(due_in, LOOK_SECONDS))
             return
         sent_at = clock()
         if await once_permitted(self._write):
-            self._term.sent_at = sent_at
+            self._place.sent_at = sent_at
 
     async def _write(self) -> bool:
         """Renew the term once; return False if the renewal is not confirmed."""
-        term = self._term
+        term = self._place
         version = await lease_holder.version(self._calls, term.parent, term.marker)
         if version is None:
             raise NoNode(term.path)
@@ -198,14 +191,13 @@ class LeaseContender(Acquirer):
 
     door: Queue
     """The lock under which kazoo takes the lease. It has our path and data, too."""
-    seconds: float = attrs.field()
+    seconds: float
     _ends: dict[int, float] = attrs.field(factory=dict, init=False)
     """When another holder's term ends by our clock; the key is the zxid of its last renewal."""
 
-    @seconds.validator
-    def _check_seconds(self, _attribute: object, seconds: float) -> None:
-        if not (0 < seconds < math.inf):
-            raise ValueError(f"a lease is good for some seconds, not for {seconds}")
+    def __attrs_post_init__(self) -> None:
+        if not 0 < self.seconds < math.inf:
+            raise ValueError(f"a lease is good for some seconds, not for {self.seconds}")
 
     @property
     def parent(self) -> str:
@@ -217,17 +209,17 @@ class LeaseContender(Acquirer):
         """The data of our term's znode."""
         return f"{self.seconds!r}\n".encode() + self.door.data
 
-    async def acquire(self, *, wait: bool) -> Place:
+    async def acquire(self, *, wait: bool) -> LeaseTerm:
         """Begin a term once no other term is running."""
         turn = await self.lines.take(f"{self.parent} as a lease", alone=True, wait=wait)
         return await self._in_turn(turn, self._acquire(wait=wait))
 
-    async def _acquire(self, *, wait: bool) -> Place:
+    async def _acquire(self, *, wait: bool) -> LeaseTerm:
         self._ends.clear()  # a decorated function takes the lease with us at each call
         session = await self.calls.loop.attached()
         marker = new_marker()
         path = f"{self.parent}/term-{marker}"
-        term = LeaseTerm(session, self.parent, marker, path)
+        term = LeaseTerm(session, self.parent, marker, path, is_owned=False)
         try:
             with WatchSet(self.calls.watches) as watched:
                 begin = partial(self._begin, term, watched, wait=wait)
@@ -236,7 +228,8 @@ class LeaseContender(Acquirer):
         except BaseException:
             await self.janitor.remove(term)
             raise
-        return Place(term, path, token)
+        term.token = token
+        return term
 
     async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> int | None:
         """Try to begin the term and return its token. None, possibly after a wait: try again."""
@@ -332,8 +325,7 @@ async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncItera
     """Take a lease, and hold it while the body runs."""
     with source.calls.waiting_for("the lease", source.parent):
         place = await source.acquire(wait=wait)
-    assert isinstance(place.leftover, LeaseTerm)
-    lease = Lease(path, place.token, source.seconds, place.leftover, source=source, place=place)
+    lease = Lease(path, place.token, source.seconds, source=source, place=place)
     if lease.seconds_left() <= 0:  # another client may have it by now
         await source.release(place)
         raise LockLost(path, lease.token, "its beginning was not answered in time")

@@ -1,4 +1,4 @@
-"""Znodes that the client must delete, and the janitor task that deletes them.
+"""The znodes that recipes create, and the janitor task that deletes them when they are left over.
 
 A task that gives up a place cannot wait for ever: it may be cancelled, or there may be no
 connection. It waits briefly, and the janitor keeps trying for as long as the owning session lasts.
@@ -10,7 +10,6 @@ client that resumes its session releases what it held.
 from collections import deque
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar
 
 import attrs
 import trio
@@ -20,6 +19,7 @@ from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import is_of_a_hold
+from coord.client.recipes.lines import Turn
 from coord.client.session import Session
 from coord.client.znodes import Znode
 from coord.frozen import define
@@ -41,11 +41,8 @@ _log = LibraryLog("recipes.leftovers")
 
 
 @define(eq=False)
-class Leftover:
-    """A znode that may exist and must be deleted in the end."""
-
-    is_owned: ClassVar[bool] = True
-    """Whether it is ephemeral."""
+class Place:
+    """A znode by which this client waits for something or holds it. It may not exist yet."""
 
     session: Session
     parent: str
@@ -54,13 +51,29 @@ class Leftover:
     path: str = ""
     """Empty until the servers' sequence number is known."""
     aliases: tuple[str, ...] = ()
-    """Other znodes that are created and deleted with it."""
+    """The znodes by which other libraries see it. They are created and deleted with it."""
+    is_owned: bool = True
+    """Whether the session owns it: the znode is ephemeral."""
+    token: int = 0
+    """The zxid at which the place was taken: greater than that of every earlier place."""
+    turn: Turn | None = None
+    """The turn among this client's tasks, if they stand in line for it."""
     is_unwanted: bool = attrs.field(default=False, init=False)
     """Whether its release has begun. A hold then reports that it has ended."""
     done: trio.Event = attrs.field(factory=trio.Event, init=False)
     """Set when it is gone, or when the janitor has given up."""
     was_missing: bool = attrs.field(default=False, init=False)
     """Whether it had gone before the janitor deleted it."""
+
+    @property
+    def name(self) -> str:
+        """The znode's name."""
+        return self.path.rpartition("/")[2]
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The znode and its aliases."""
+        return self.path, *self.aliases
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it; raise NoNode when it is missing."""
@@ -90,8 +103,8 @@ class Leftover:
 
 
 @define(eq=False)
-class SharedName(Leftover):
-    """A leftover whose name other clients use too, so only its content shows whose it is."""
+class SharedName(Place):
+    """A place whose name other clients use too, so only its content shows whose it is."""
 
     def is_ours(self, znode: Znode) -> bool:
         """Whether this client wrote the znode: by default, whether its data is the marker."""
@@ -108,7 +121,7 @@ class SharedName(Leftover):
 
 
 class Janitor:
-    """Deletes leftovers, one at a time.
+    """Deletes the znodes of released places, one at a time.
 
     The backlog is bounded: each entry is an acquisition that was given up, and the entries of an
     ended session need no request.
@@ -116,7 +129,7 @@ class Janitor:
 
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
-        self._queue: deque[Leftover] = deque()
+        self._queue: deque[Place] = deque()
         self._wake = trio.Event()
         self._is_stuck = False
         """Whether a wait for the first entry has timed out. Later tasks then do not wait."""
@@ -133,26 +146,26 @@ class Janitor:
             self._wake = trio.Event()
             await self._wake.wait()
 
-    async def remove(self, leftover: Leftover) -> bool:
+    async def remove(self, place: Place) -> bool:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
-        leftover.is_unwanted = True
-        if leftover.done.is_set():
+        place.is_unwanted = True
+        if place.done.is_set():
             return True
-        self._queue.append(leftover)
+        self._queue.append(place)
         self._wake.set()
-        patience = 0 if self._is_stuck else min(PATIENCE_SECONDS, leftover.session.timeout / 3)
+        patience = 0 if self._is_stuck else min(PATIENCE_SECONDS, place.session.timeout / 3)
         with trio.move_on_after(patience, shield=True):
-            await leftover.done.wait()
-        self._is_stuck = not leftover.done.is_set()
-        return leftover.done.is_set()
+            await place.done.wait()
+        self._is_stuck = not place.done.is_set()
+        return place.done.is_set()
 
     async def finish(self) -> None:
-        """Wait until the leftovers that would outlive the client's session are deleted."""
+        """Wait until the znodes that would outlive the client's session are deleted."""
         self._heir.cancel()
         lasting = [each for each in self._queue if not each.is_owned or each.session.is_exported]
         try:
-            for leftover in lasting:
-                await leftover.done.wait()
+            for place in lasting:
+                await place.done.wait()
         finally:
             for where in (each.path or each.parent for each in lasting if not each.done.is_set()):
                 _log.warning(
@@ -190,26 +203,26 @@ class Janitor:
                 calls.loop.own(session)
                 return
 
-    async def _remove(self, leftover: Leftover) -> None:
+    async def _remove(self, place: Place) -> None:
         is_first = True
         while True:
             try:
-                await once_permitted(partial(leftover.take_away, self._calls))
+                await once_permitted(partial(place.take_away, self._calls))
             except ReplyLost:
                 is_first = False
                 continue
             except BadVersion:
                 continue  # somebody has written it since we read it
             except NoNode:
-                leftover.was_missing = is_first
+                place.was_missing = is_first
             except SessionExpired:
-                leftover.was_missing = True
+                place.was_missing = True
             except ClientClosed:
                 pass  # the session is being closed, or will expire
             except ZooKeeperError as error:
-                if isinstance(error, AuthFailed) and leftover.is_owned:
+                if isinstance(error, AuthFailed) and place.is_owned:
                     return  # the client has ended, and the znode goes with its session
-                where = leftover.path or f"{leftover.parent}/{leftover.marker}"
+                where = place.path or f"{place.parent}/{place.marker}"
                 _log.warning("%s stays behind: %r", where, error)
             return
 

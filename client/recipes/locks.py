@@ -112,11 +112,11 @@ class Held(BaseHold):
         return self.session.proofs.deadline(self.prove)
 
     def _start_watching(self) -> None:
-        nursery, znode = self._source.nursery, self._place.leftover
+        nursery = self._source.nursery
         self._calls.loop.hold(self, self.session)
         nursery.start_soon(self._watch_znodes, self._watching)
-        if isinstance(znode, Sweeping):
-            nursery.start_soon(znode.patrol, self._calls, self._patrolling)
+        if isinstance(self._place, Sweeping):
+            nursery.start_soon(self._place.patrol, self._calls, self._patrolling)
 
     async def _stop_watching(self) -> None:
         self._watching.cancel()

@@ -19,7 +19,10 @@ member name take turns, each for as long as it lives. Every watcher keeps the wh
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from inspect import isawaitable, iscoroutinefunction
+from typing import Any
 
+import attrs
 import trio
 
 from coord.client.calls import Calls
@@ -31,8 +34,8 @@ from coord.client.errors import (
     NothingToGuard,
     ReplyLost,
 )
-from coord.client.recipes.health import HealthCheck
-from coord.client.recipes.leftovers import Janitor, Leftover
+from coord.client.logs import LibraryLog
+from coord.client.recipes.leftovers import Janitor, Place
 from coord.client.scopes import resting_on, scope
 from coord.client.transactions import Guard
 from coord.client.waiting import waiting_for
@@ -44,9 +47,52 @@ from coord.wire.numbers import CreateFlag, WatcherType
 SESSIONS_MAX = 16
 """How many sessions a member remembers. The znodes of older ones have long expired."""
 
+CHECK_SECONDS = 10.0
+"""The default time between two health checks."""
+
+_log = LibraryLog("recipes.health")
+
+
+@define
+class HealthCheck:
+    """Calls the program's check, and logs why it fails."""
+
+    check: Callable[[], Any]
+    """Fails if it returns False, raises, or takes over `seconds`. Runs in a thread unless async."""
+    seconds: float = attrs.field(validator=attrs.validators.gt(0))
+    """The time between two checks."""
+    _threads: trio.CapacityLimiter = attrs.field(factory=lambda: trio.CapacityLimiter(1))
+    """A check that hangs occupies one thread at most."""
+    _told: str = attrs.field(default="", init=False)
+    """Why the last check failed; "" if it passed."""
+
+    async def passes(self, what: str) -> bool:
+        """Run the check once. `what` names the member in the log."""
+        reason = f"no answer within {self.seconds} s"
+        with trio.move_on_after(self.seconds):
+            try:
+                if await self._ask() is not False:
+                    self._told = ""
+                    return True
+                reason = "it returned False"
+            except Exception as error:  # noqa: BLE001  (whatever it is, it does not work)
+                reason = repr(error)
+        if reason != self._told:
+            _log.warning("%s fails its check: %s", what, reason)
+            self._told = reason
+        return False
+
+    async def _ask(self) -> Any:
+        if iscoroutinefunction(self.check):
+            return await self.check()
+        said = await trio.to_thread.run_sync(
+            self.check, abandon_on_cancel=True, limiter=self._threads
+        )
+        return await said if isawaitable(said) else said  # a lambda may return a coroutine
+
 
 @define(eq=False)
-class Registration(Leftover):
+class Registration(Place):
     """A member's znode in one session. Only its owner shows that it is ours."""
 
     async def take_away(self, calls: Calls) -> None:
@@ -62,6 +108,7 @@ class Member:
     """A membership while its block runs.
 
     async with zk.member("/workers", b"idle", name="host-7") as me:
+        await me.registered()
         print(me.name, me.path, me.token, me.is_registered)
         await me.update(b"busy")
     """
@@ -122,16 +169,11 @@ class Member:
         return Guard(self._full, is_over=lambda: not self.is_registered)
 
     async def update(self, data: bytes) -> None:
-        """Publish other data; return when they are written.
-
-            async with zk.member("/workers", b"idle") as me:
-                await me.update(b"busy")
+        """Publish other `data`; return when they are written.
 
         Waits while there is no connection, but returns at once while the health check fails. Later
         registrations use these data even if the call is cancelled. Raises LockLost when the block
         has ended, or ends before they are written.
-
-        data: what the member publishes from now on.
         """
         self._demand_block()
         self._data = data
@@ -141,14 +183,7 @@ class Member:
         await self._until_written(wanted, or_out=True)
 
     async def registered(self) -> None:
-        """Wait until the znode exists and has the latest data.
-
-            async with zk.member("/workers") as me:
-                await me.registered()
-                print(me.token)
-
-        Raises LockLost when the block has ended.
-        """
+        """Wait until the znode exists with the latest data. Raises LockLost after the block."""
         await self._until_written(self._wanted)
 
     async def _until_written(self, wanted: int, *, or_out: bool = False) -> None:

@@ -24,9 +24,9 @@ import trio
 from coord.client.calls import OPEN_ACL, Calls
 from coord.client.errors import ReplyLost, WouldDeadlock
 from coord.client.recipes import multi
-from coord.client.recipes.holding import Acquirer, Place
+from coord.client.recipes.holding import Acquirer
 from coord.client.recipes.layouts import Contender, Kind, Layout
-from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.leftovers import Place
 from coord.client.recipes.strays import Sweeping, may_hold
 from coord.client.session import Session
 from coord.client.znodes import Stat
@@ -98,10 +98,10 @@ class Queue(Acquirer):
             session = self.base.session if self.base else await self.calls.loop.attached()
             if not wait:
                 await self._refuse_if_held(session)
-            place = Place(self._leftover(session))
+            place = self._new_place(session)
             try:
                 async with self._attempt(place):
-                    make = partial(self._create, place.leftover)
+                    make = partial(self._create, place)
                     await join(self.calls, place, make, container=self.layout.container)
                     await self._wait_for_turn(place, wait=wait)
             except (SessionExpired, Displaced):
@@ -110,10 +110,10 @@ class Queue(Acquirer):
             else:
                 return place
 
-    def _leftover(self, session: Session) -> Leftover:
+    def _new_place(self, session: Session) -> Place:
         marker = self.layout.marker()
         if not self.layout.aliases:
-            return Leftover(session, self.parent, marker)
+            return Place(session, self.parent, marker)
         changes = self.calls.watches.wait_for(self.parent, WatcherType.CHILDREN)
         return Sweeping(session, self.parent, marker, layout=self.layout, changes=changes)
 
@@ -134,17 +134,17 @@ class Queue(Acquirer):
             raise trio.WouldBlock(f"{self.calls.user_path(self.parent)} is held by somebody else")
         return before
 
-    async def _create(self, leftover: Leftover) -> tuple[str, Stat]:
-        names = self.layout.names(self.kind, leftover.marker, leftover.session.id)
+    async def _create(self, place: Place) -> tuple[str, Stat]:
+        names = self.layout.names(self.kind, place.marker, place.session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL
         paths = (f"{self.parent}/{name}" for name in names)
         requests = [CreateRequest(path, self.data, OPEN_ACL, flag) for path in paths]
-        return await create(self.calls, leftover, requests)
+        return await create(self.calls, place, requests)
 
     async def _wait_for_turn(self, place: Place, *, wait: bool) -> None:
         while True:
-            if isinstance(place.leftover, Sweeping):
-                names, contenders = await place.leftover.look(self.calls)
+            if isinstance(place, Sweeping):
+                names, contenders = await place.look(self.calls)
             else:
                 names = await self.calls.names(self.parent, place.session)
                 contenders = self.layout.contenders(names)
@@ -175,18 +175,16 @@ async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> N
         calls.watches.leave(waiter)
 
 
-async def create(
-    calls: Calls, leftover: Leftover, requests: Sequence[CreateRequest]
-) -> tuple[str, Stat]:
+async def create(calls: Calls, place: Place, requests: Sequence[CreateRequest]) -> tuple[str, Stat]:
     """Create a znode and its aliases atomically; return the znode's path and Stat."""
-    session = leftover.session
+    session = place.session
     if len(requests) == 1:
         reply = await calls.write(OpCode.CREATE2, requests[0], session)
         return reply.path, Stat.of(reply.stat)
     creates = [MultiOperation(OpCode.CREATE2, each) for each in requests]
     replies = await multi.apply(calls, *creates, session=session)
-    leftover.path, *aliases = (reply.path for reply in replies)
-    leftover.aliases = tuple(aliases)
+    place.path, *aliases = (reply.path for reply in replies)
+    place.aliases = tuple(aliases)
     if isinstance(replies[0], Create2Reply):
         return replies[0].path, Stat.of(replies[0].stat)
     # ZooKeeper before 3.8.3 returns only the path: ZOOKEEPER-4026.
@@ -209,13 +207,12 @@ async def join(
         try:
             found = await create()
         except NoNode:
-            await calls.ensure(place.leftover.parent, container=container)
+            await calls.ensure(place.parent, container=container)
         except (ReplyLost, NodeExists):
-            path = await place.leftover.find(calls)
+            path = await place.find(calls)
             stat = await calls.exists(path, session=place.session) if path else None
             found = None if stat is None else (path, stat)
     path, stat = found
     if stat.ephemeral_owner != place.session.id:
         raise Displaced
-    place.path = place.leftover.path = path
-    place.token = stat.czxid
+    place.path, place.token = path, stat.czxid

@@ -22,9 +22,9 @@ import trio
 
 from coord.client.calls import OPEN_ACL
 from coord.client.errors import LockLost, ReplyLost
-from coord.client.recipes.holding import Acquirer, Place
+from coord.client.recipes.holding import Acquirer
 from coord.client.recipes.layouts import BARE_KAZOO, SemaphoreLayout
-from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.leftovers import Place
 from coord.client.recipes.pinned import PinnedCalls
 from coord.client.recipes.queue import Displaced, Queue, create, join
 from coord.client.session import Session
@@ -73,7 +73,7 @@ class Semaphore(Acquirer):
         marker = self.door.layout.marker()
         alias = self.layout.alias
         aliases = () if alias is None else (alias.format(path=self.limit_path, marker=marker),)
-        place = Place(Leftover(session, self.permits, marker, aliases=aliases))
+        place = Place(session, self.permits, marker, aliases=aliases)
         async with self._attempt(place):
             await self._take(place, entry, version)
             await self.door.release(entry)  # this takes time, so it must precede the proof
@@ -151,12 +151,12 @@ class Semaphore(Acquirer):
         guard, session = Guard(entry.path, limit), entry.session
         left_door = partial(LockLost, self.door.parent, 0)
         pinned = PinnedCalls(loop, watches, session=session, guard=guard, lost=left_door)
-        name = self.layout.name(place.leftover.marker, session.id)
+        name = self.layout.name(place.marker, session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if self.layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]
-        wanted += [(alias, CreateFlag.EPHEMERAL) for alias in place.leftover.aliases]
+        wanted += [(alias, CreateFlag.EPHEMERAL) for alias in place.aliases]
         requests = [CreateRequest(path, self.door.data, OPEN_ACL, each) for path, each in wanted]
-        make = partial(create, pinned, place.leftover, requests)
+        make = partial(create, pinned, place, requests)
         try:
             await join(self.calls, place, make, container=self._has_containers)
         except LockLost as lost:

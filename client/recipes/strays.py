@@ -24,7 +24,7 @@ from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import LOCKS, Contender, Layout, is_surely_go, may_be_go
-from coord.client.recipes.leftovers import Leftover
+from coord.client.recipes.leftovers import Place
 from coord.client.recipes.multi import MultiFailed
 from coord.client.watch_registry import Waiter, WatchSet
 from coord.frozen import define, frozen
@@ -83,7 +83,7 @@ class GoGuard:
 
 
 @define(eq=False)
-class Sweeping(Leftover):
+class Sweeping(Place):
     """A contender that deletes strays whenever it lists the queue."""
 
     layout: Layout = attrs.field(kw_only=True)
@@ -148,14 +148,14 @@ class Sweeping(Leftover):
                 return
             if self._heir is not None:
                 with suppress(MultiFailed):
-                    deletes = map(multi.delete, (self.path, *self.aliases))
+                    deletes = map(multi.delete, self.paths)
                     check = multi.check(self._heir)
                     await multi.commit(calls, *deletes, check, session=self.session)
                     return
             if self._heir is not None or self.changes.is_raised or not self._is_swept:
                 with suppress(ZooKeeperError):  # our znode must go even if the sweep fails
                     await self.look(calls)
-            await Leftover.take_away(self, calls)
+            await Place.take_away(self, calls)
         finally:
             self._is_swept = False
             calls.watches.leave(self.changes)
@@ -219,7 +219,7 @@ class Sweeping(Leftover):
 
     async def _commit(self, calls: Calls, *operations: MultiOperation) -> None:
         """Apply the writes only if our znodes, which make Go fail, still exist."""
-        checks = map(multi.check, (self.path, *self.aliases))
+        checks = map(multi.check, self.paths)
         await multi.apply(calls, *checks, *operations, session=self.session)
 
     def _path(self, name: str) -> str:

@@ -29,13 +29,14 @@ class Value:
     """Bytes in a znode; b"" while the znode is missing.
 
         cursor = zk.value("/jobs/cursor")
+        await cursor.set(b"3")
         await cursor.update(lambda data: data + b".")
-        if await cursor.compare_and_set(b"3", b"4"):
-            ...
+        if await cursor.compare_and_set(b"3.", b"4"):
+            print(await cursor.get())
 
     Every method waits while there is no connection, and raises the servers' errors, such as NoAuth.
-    A change raises OutcomeUnknown when its outcome cannot be found out, and NoNode when the hold of
-    its `guard` has ended.
+    A change raises OutcomeUnknown when its outcome cannot be found out. A change can take a `guard`
+    from `held.guard()`: once that hold has ended, it writes nothing and raises NoNode.
     """
 
     def __init__(self, calls: Calls, path: str, lines: Lines) -> None:
@@ -49,25 +50,16 @@ class Value:
         return b"" if znode is None else znode.data
 
     async def set(self, data: bytes, *, guard: Guard | None = None) -> None:
-        """Replace the value, whatever it is.
-
-            cursor = zk.value("/jobs/cursor")
-            await cursor.set(b"3")
-            print(await cursor.get())
-
-        data: the new value.
-        guard: what `held.guard()` returns: nothing is written unless that is held.
-        """
+        """Replace the value by `data`, whatever it is. For `guard` see `Value`."""
         refuse_odd_data(data)
         await self._change("set", lambda _before: b"" if data is None else data, guard)
 
     async def compare_and_set(
         self, expected: bytes, data: bytes, *, guard: Guard | None = None
     ) -> bool:
-        """Replace the value if it is the expected one; return whether it was.
+        """Write `data` if the value is the `expected` one; return whether it was.
 
-        data: the new value.
-        guard: what `held.guard()` returns: nothing is written unless that is held.
+        For `guard` see `Value`.
         """
         after = await self._change(
             "compare_and_set", lambda before: data if before == expected else None, guard
@@ -77,12 +69,9 @@ class Value:
     async def update(
         self, change: Callable[[bytes], bytes], *, guard: Guard | None = None
     ) -> bytes:
-        """Replace the value by the result of a function; return the new value.
+        """Replace the value by `change(old_value)`; return the new value. For `guard` see `Value`.
 
         The function is called again after each conflict, so it must have no side effects.
-
-        change: takes the old value and returns the new one.
-        guard: what `held.guard()` returns: nothing is written unless that is held.
         """
         after = await self._change("update", change, guard)
         if after is None:
@@ -119,9 +108,12 @@ class Value:
 class Counter:
     """An integer in a znode.
 
-        served = await zk.counter("/served").add(1)
+        served = zk.counter("/served")
+        await served.set(0)
+        print(await served.add(3), await served.get())
 
-    Raises ValueError, and changes nothing, when the znode holds anything but an integer.
+    Raises ValueError, and changes nothing, when the znode holds anything but an integer. Other
+    errors, and `guard`, are as for `Value`.
     """
 
     def __init__(self, value: Value, path: str) -> None:
@@ -133,10 +125,9 @@ class Counter:
         return self._number(await self._value.get())
 
     async def add(self, amount: int = 1, *, guard: Guard | None = None) -> int:
-        """Add an amount exactly once, and return the new number. The amount may be negative.
+        """Add an `amount`, which may be negative, exactly once; return the new number.
 
-        Raises OutcomeUnknown when the znode was deleted while a reply was lost, and NoNode when the
-        hold of the `guard` has ended.
+        For `guard` see `Value`.
         """
         refuse_fraction("amount", amount)
 
@@ -146,15 +137,7 @@ class Counter:
         return int(await self._value.update(added, guard=guard))
 
     async def set(self, number: int, *, guard: Guard | None = None) -> None:
-        """Replace the number, whatever it is.
-
-            served = zk.counter("/served")
-            await served.set(0)
-            await served.add(3)
-            print(await served.get())
-
-        guard: what `held.guard()` returns: nothing is written unless that is held.
-        """
+        """Replace the `number`, whatever it is. For `guard` see `Value`."""
         refuse_fraction("number", number)
         await self._value.set(b"%d" % number, guard=guard)
 

@@ -41,7 +41,7 @@ from coord.client.connection import Decode
 from coord.client.errors import ClientClosed, LockLost, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi, once
-from coord.client.recipes.holding import Acquirer, Place
+from coord.client.recipes.holding import Acquirer
 from coord.client.recipes.leftovers import SharedName
 from coord.client.recipes.locks import Held
 from coord.client.recipes.multi import MultiFailed
@@ -50,7 +50,7 @@ from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
 from coord.client.waiting import waiting_for, with_wait_limit
 from coord.client.watch_registry import WatchSet
-from coord.client.znodes import Stat, Znode, new_marker
+from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import (
     BadVersion,
@@ -67,17 +67,17 @@ from coord.wire.requests import CheckRequest, DeleteRequest, ErrorReply, SetData
 
 _log = LibraryLog("recipes.work_queue")
 
+ATTEMPTS = 5
+"""How often an entry is claimed before it is dead."""
 
-def _warn_of_dead(calls: Calls, name: str, bucket: "Bucket", attempts: int) -> None:
-    """Warn that an entry is dead: no worker will claim it again."""
-    where = calls.user_path(f"{bucket.dead}/{name}")
-    _log.warning(
-        "an entry was claimed %d times and never finished, so it is dead: %s", attempts, where
-    )
-
+BUCKET_ENTRIES = 1000
+"""The entries per bucket: 50 kB of names, where a packet holds a megabyte."""
 
 SWEEP_EVERY = 100
 """A client sweeps abandoned marks once in this many puts."""
+
+TRIES_MAX = 8
+"""A worker lists a bucket again after it has lost the race for this many entries."""
 
 
 @frozen
@@ -94,80 +94,24 @@ class Entry:
     """The data that were put."""
 
 
-@frozen
-class Bucket:
-    """The znodes of one bucket."""
-
-    path: str
-    """The parent of its entries."""
-    dead: str
-    """The parent of its dead entries."""
-    taken: str
-    """The znode that makes kazoo take the bucket for a claimed entry."""
-
-
-@frozen
-class QueuePaths:
-    """The paths of a queue's parts."""
-
-    root: str
-    entries: str
-    taken: str
-    dead: str
-    marks: str
-
-    @classmethod
-    def below(cls, root: str) -> "QueuePaths":
-        """Return the paths of the queue at `root`."""
-        return cls(root, f"{root}/entries", f"{root}/taken", f"{root}/dead", f"{root}/marks")
-
-    def bucket(self, name: str) -> Bucket:
-        """Return the paths of a bucket."""
-        return Bucket(f"{self.entries}/{name}", f"{self.dead}/{name}", f"{self.taken}/{name}")
-
-    def refuse_kazoos(self, calls: Calls, names: list[str]) -> None:
-        """Raise ValueError if there are entries of kazoo among these children."""
-        if any(name.startswith("entry-") for name in names):
-            path = calls.user_path(self.root)
-            raise ValueError(f"kazoo has entries in the queue {path}: take another path")
-
-    async def ensure(self, calls: Calls) -> None:
-        """Create the parts that are missing."""
-        for path in (self.entries, self.taken, self.bucket(f"{0:010d}").dead, self.marks):
-            await calls.ensure(path)
-
-
-def by_age(name: str) -> tuple[int, str]:
-    """Return the key that sorts the entries of a bucket, the oldest first."""
+def _by_age(name: str) -> tuple[int, str]:
     return int(name.rpartition("-")[2]), name
 
 
-def id_of(name: str) -> str:
-    """Return the id of an entry."""
+def _id_of(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-def creations(stat: Stat) -> int:
-    """Return how many children a znode ever had; its cversion counts deletions too."""
-    return (stat.cversion + stat.num_children) // 2
-
-
-# Claims.
-
-
 @define(eq=False)
-class Claimed(Place):
-    """A claimed entry."""
+class Claimed(SharedName):
+    """The znode of a claim, and its entry."""
 
-    bucket: Bucket = attrs.field(kw_only=True)
+    bucket: str = attrs.field(kw_only=True)
+    entry: str = attrs.field(kw_only=True)
+    """The path of the entry."""
     data: bytes = attrs.field(kw_only=True)
     attempt: int = attrs.field(kw_only=True)
     """How often it was claimed, this claim included. This is the entry's version."""
-
-    @property
-    def entry(self) -> str:
-        """The path of the entry."""
-        return f"{self.bucket.path}/{self.name}"
 
     @property
     def deletes(self) -> tuple[MultiOperation, MultiOperation]:
@@ -193,7 +137,7 @@ class Claim(Held):
     @property
     def id(self) -> str:
         """What `put` returned for it."""
-        return id_of(self._place.name)
+        return _id_of(self._place.name)
 
     @property
     def data(self) -> bytes:
@@ -262,7 +206,7 @@ class Claim(Held):
             raise
         self._is_finished = True
         self.session.holds.discard(self)
-        self._place.leftover.done.set()
+        self._place.done.set()
         return results
 
     async def _end(self) -> tuple[MultiResult, ...]:
@@ -283,7 +227,7 @@ class Claim(Held):
 
     async def _end_with(self, writes: tuple[MultiOperation, ...]) -> tuple[MultiResult, ...]:
         """Delete the entry with some writes. After a lost reply, a mark shows whether we did."""
-        finish = once.Operation(self._calls, self._source.places.marks, "finish")
+        finish = once.Operation(self._calls, f"{self._source.root}/marks", "finish")
         own = self._place.deletes
         while True:
             try:
@@ -292,7 +236,7 @@ class Claim(Held):
                 continue
             except MultiFailed as failed:
                 if failed.place < 0 and isinstance(failed.error, NoNode):
-                    await self._calls.ensure(self._source.places.marks)
+                    await self._calls.ensure(finish.folder)
                     continue
                 if failed.place < 0:
                     raise failed.error from None
@@ -307,11 +251,11 @@ class Claim(Held):
     async def _fail(self) -> None:
         """Move the entry to `dead` if this was its last attempt."""
         if self.is_last_attempt and not self._is_finished:
-            claimed = self._place
-            await self._calls.ensure(claimed.bucket.dead)
+            folder = f"{self._source.root}/dead/{self._place.bucket}"
+            await self._calls.ensure(folder)
             with suppress(MultiFailed):
-                await self.settle(multi.create(f"{claimed.bucket.dead}/{claimed.name}", self.data))
-                _warn_of_dead(self._calls, claimed.name, claimed.bucket, self.attempt)
+                await self.settle(multi.create(f"{folder}/{self._place.name}", self.data))
+                self._source.warn_of_dead(f"{folder}/{self._place.name}", self.attempt)
 
 
 @frozen
@@ -339,27 +283,38 @@ class _Finishing(Calls):
             return MultiReply(tuple(MultiResult(OpCode.ERROR, ErrorReply(c)) for c in codes))
 
 
-# Claiming.
-
-
-TRIES_MAX = 8
-"""A worker lists a bucket again after it has lost the race for this many entries."""
-
-
 @frozen
 class Claims(Acquirer):
     """Claims entries of one queue."""
 
-    places: QueuePaths
+    root: str
     attempts: int
     """How often an entry may be claimed."""
     full: Paths
+
+    def refuse_kazoos(self, names: list[str]) -> None:
+        """Raise ValueError if there are entries of kazoo among these children."""
+        if any(name.startswith("entry-") for name in names):
+            path = self.calls.user_path(self.root)
+            raise ValueError(f"kazoo has entries in the queue {path}: take another path")
+
+    async def ensure_parts(self) -> None:
+        """Create the children of the queue's znode that are missing."""
+        for part in ("entries", "taken", f"dead/{0:010d}", "marks"):
+            await self.calls.ensure(f"{self.root}/{part}")
+
+    def warn_of_dead(self, path: str, attempts: int) -> None:
+        """Warn that no worker will claim this entry again."""
+        where = self.calls.user_path(path)
+        _log.warning(
+            "an entry was claimed %d times and never finished, so it is dead: %s", attempts, where
+        )
 
     async def acquire(self, *, wait: bool) -> Claimed:
         """Claim an entry. One task of a client looks for work; the others wait in line."""
         if not wait:
             return await self._acquire(wait=False)
-        turn = await self.lines.take(f"{self.places.root} for work", alone=True, wait=True)
+        turn = await self.lines.take(f"{self.root} for work", alone=True, wait=True)
         try:
             return await self._acquire(wait=True)
         finally:
@@ -376,7 +331,7 @@ class Claims(Acquirer):
                 if claimed is not None:
                     return claimed
                 if not wait:
-                    path = self.calls.user_path(self.places.root)
+                    path = self.calls.user_path(self.root)
                     raise trio.WouldBlock(f"{path} has no entry to claim")
                 await watched.wait()
 
@@ -385,26 +340,26 @@ class Claims(Acquirer):
         while True:
             watched.begin()
             try:
-                parts = await self._children(self.places.root, session, watched)
-                self.places.refuse_kazoos(self.calls, parts)  # before we create anything there
-                buckets = sorted(await self._children(self.places.entries, session, watched))
-                self.places.refuse_kazoos(self.calls, buckets)
-                taken = set(await self._children(self.places.taken, session, watched))
+                # Look for kazoo's entries before we create anything there.
+                self.refuse_kazoos(await self._children(self.root, session, watched))
+                buckets = sorted(await self._children(f"{self.root}/entries", session, watched))
+                self.refuse_kazoos(buckets)
+                taken = set(await self._children(f"{self.root}/taken", session, watched))
             except NoNode:
-                await self.places.ensure(self.calls)
+                await self.ensure_parts()
                 continue
             is_any_untried = False
-            for name in buckets:
-                bucket = self.places.bucket(name)
+            for bucket in buckets:
+                folder = f"{self.root}/entries/{bucket}"
                 try:
-                    names = await self._children(bucket.path, session, watched)
+                    names = await self._children(folder, session, watched)
                 except NoNode:
                     continue
-                if not names and name != buckets[-1]:
+                if not names and bucket != buckets[-1]:
                     with suppress(NoNode, NotEmpty, ReplyLost):  # a later worker tries again
-                        await self.calls.delete(bucket.path)
-                        await self.calls.delete(bucket.taken)
-                free = sorted((each for each in names if each not in taken), key=by_age)
+                        await self.calls.delete(folder)
+                        await self.calls.delete(f"{self.root}/taken/{bucket}")
+                free = sorted((each for each in names if each not in taken), key=_by_age)
                 if claimed := await self._claim_one(session, bucket, free):
                     return claimed
                 is_any_untried = is_any_untried or bool(free)
@@ -415,7 +370,7 @@ class Claims(Acquirer):
         watched.expect(path, WatcherType.CHILDREN)
         return (await self.calls.children(path, watch=True, session=session))[0]
 
-    async def _claim_one(self, session: Session, bucket: Bucket, free: list[str]) -> Claimed | None:
+    async def _claim_one(self, session: Session, bucket: str, free: list[str]) -> Claimed | None:
         """Claim the oldest entry, or a random one after a lost race. Shortens `free`."""
         for _ in range(min(TRIES_MAX, len(free))):
             if claimed := await self._claim(session, bucket, free.pop(0)):
@@ -423,17 +378,24 @@ class Claims(Acquirer):
             random.shuffle(free)
         return None
 
-    async def _claim(self, session: Session, bucket: Bucket, name: str) -> Claimed | None:
-        znode = await self.calls.find(f"{bucket.path}/{name}", session=session)
+    async def _claim(self, session: Session, bucket: str, name: str) -> Claimed | None:
+        entry, taken = f"{self.root}/entries/{bucket}/{name}", f"{self.root}/taken"
+        znode = await self.calls.find(entry, session=session)
         if znode is None:
             return None
         if znode.stat.version >= self.attempts:
             await self._bury(session, bucket, name, znode)
             return None
-        path = f"{self.places.taken}/{name}"
-        leftover = SharedName(session, self.places.taken, new_marker(), path)
-        attempt = znode.stat.version + 1
-        claimed = Claimed(leftover, path, bucket=bucket, data=znode.data, attempt=attempt)
+        claimed = Claimed(
+            session,
+            taken,
+            new_marker(),
+            f"{taken}/{name}",
+            bucket=bucket,
+            entry=entry,
+            data=znode.data,
+            attempt=znode.stat.version + 1,
+        )
         try:
             if await self._take(claimed):
                 await self._prove(session)
@@ -441,13 +403,13 @@ class Claims(Acquirer):
         except SessionExpired:
             raise
         except BaseException:
-            await self.janitor.remove(leftover)
+            await self.janitor.remove(claimed)
             raise
         return None
 
     async def _take(self, claimed: Claimed) -> bool:
         """Create the znode of a claim; return False if another worker was faster."""
-        marker = claimed.leftover.marker.encode()
+        marker = claimed.marker.encode()
         create = multi.create(claimed.path, marker, CreateFlag.EPHEMERAL)
         count = multi.set_data(claimed.entry, claimed.data, claimed.attempt - 1)
         session = claimed.session
@@ -470,19 +432,19 @@ class Claims(Acquirer):
     async def _lost_race(self, failed: MultiFailed) -> None:
         """Create missing parts of the queue; raise any error that a lost race does not explain."""
         if failed.place == 0 and isinstance(failed.error, NoNode):
-            await self.places.ensure(self.calls)
+            await self.ensure_parts()
         failed.raise_unless(NodeExists, NoNode, BadVersion)
 
-    async def _bury(self, session: Session, bucket: Bucket, name: str, znode: Znode) -> None:
+    async def _bury(self, session: Session, bucket: str, name: str, znode: Znode) -> None:
         """Move an entry to `dead` whose last claim ended without doing so."""
-        taken = f"{self.places.taken}/{name}"
-        await self.calls.ensure(bucket.dead)
+        taken, folder = f"{self.root}/taken/{name}", f"{self.root}/dead/{bucket}"
+        await self.calls.ensure(folder)
         try:
             await multi.commit(
                 self.calls,
                 multi.create(taken, b"", CreateFlag.EPHEMERAL),  # fails while it is claimed
-                multi.delete(f"{bucket.path}/{name}", znode.stat.version),
-                multi.create(f"{bucket.dead}/{name}", znode.data),
+                multi.delete(f"{self.root}/entries/{bucket}/{name}", znode.stat.version),
+                multi.create(f"{folder}/{name}", znode.data),
                 multi.delete(taken),
                 session=session,
             )
@@ -491,7 +453,7 @@ class Claims(Acquirer):
         except ReplyLost:
             return  # the next listing shows the outcome
         else:
-            _warn_of_dead(self.calls, name, bucket, znode.stat.version)
+            self.warn_of_dead(f"{folder}/{name}", znode.stat.version)
 
 
 @scope
@@ -504,7 +466,7 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
             try:
                 yield held
             finally:
-                claimed.leftover.is_unwanted = True  # the release begins here
+                claimed.is_unwanted = True  # the release begins here
         except LockLost:
             raise
         except Exception:
@@ -515,16 +477,6 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
             await held.settle()
 
 
-# The queue.
-
-
-BUCKET_ENTRIES = 1000
-"""The entries per bucket: 50 kB of names, where a packet holds a megabyte."""
-
-ATTEMPTS = 5
-"""How often an entry is claimed before it is dead."""
-
-
 @define(eq=False)
 class WorkQueue:
     """A queue of work: `put` on one side, `claim` on the other.
@@ -533,35 +485,33 @@ class WorkQueue:
     await queue.put(b"resize 7")
     async with queue.claim() as claim:
         await resize(claim.data)
+    print(await queue.size(), "to do,", len(await queue.dead()), "dead")
     """
 
     path: str
     """The queue."""
     _calls: Calls = attrs.field(repr=False)
-    _places: QueuePaths = attrs.field(repr=False)
+    _root: str = attrs.field(repr=False)
     _claims: Claims = attrs.field(repr=False)
     _bucket_entries: int
     _puts: int = attrs.field(default=0, init=False, repr=False)
 
     async def put(self, data: bytes, *, guard: Guard | None = None) -> str:
-        """Put an entry exactly once; return its id, 32 hexadecimal digits.
+        """Put an entry with these `data` exactly once; return its id, 32 hexadecimal digits.
 
             id = await queue.put(b"resize 7", guard=held.guard())
-
-        data: the work to do.
 
         Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
         hold of the `guard` has ended, and ValueError if kazoo has entries in the queue.
         """
-        operation = once.Operation(self._calls, self._places.marks, "put")
+        operation = once.Operation(self._calls, f"{self._root}/marks", "put")
         guards = demanded(guard, self._calls)
         if self._puts % SWEEP_EVERY == 0:
-            self._places.refuse_kazoos(self._calls, await self._calls.names(self._places.root))
-            await self._sweep()
+            self._claims.refuse_kazoos(await self._calls.names(self._root))
+            await self._sweep(operation.folder)
         self._puts += 1
         while True:
-            bucket = await self._newest()
-            path = f"{bucket.path}/{operation.marker}-"
+            path = f"{await self._newest()}/{operation.marker}-"
             create = multi.create(path, data, CreateFlag.PERSISTENT_SEQUENTIAL)
             try:
                 await operation.attempt(*guards, create)
@@ -570,15 +520,12 @@ class WorkQueue:
             except MultiFailed as failed:
                 if not isinstance(failed.error, NoNode) or 0 <= failed.place < len(guards):
                     raise failed.error from None
-                await self._places.ensure(self._calls)
+                await self._claims.ensure_parts()
             else:
                 return operation.marker
 
     def claim(self, *, wait: bool | float = True) -> AbstractAsyncContextManager[Claim]:
         """Work on an entry while a block runs.
-
-            async with queue.claim() as claim:
-                await work(claim.data)
 
         Waits for an entry; without `wait`, raises trio.WouldBlock if there is none. The entry is
         deleted when the block ends normally. It is free again when the block raises or is
@@ -589,60 +536,51 @@ class WorkQueue:
         return with_wait_limit(wait, partial(claim, self._claims, self.path))
 
     async def size(self) -> int:
-        """Return the number of entries, claimed or not; dead ones are not counted.
-
-        queue = zk.queue("/work")
-        print(await queue.size(), "to do,", len(await queue.dead()), "dead")
-        """
+        """Return the number of entries, claimed or not; dead ones are not counted."""
         size = 0
-        for name in await self._calls.names(self._places.entries):
-            stat = await self._calls.exists(self._places.bucket(name).path)
+        for bucket in await self._calls.names(f"{self._root}/entries"):
+            stat = await self._calls.exists(f"{self._root}/entries/{bucket}")
             size += 0 if stat is None else stat.num_children
         return size
 
     async def dead(self) -> list[Entry]:
-        """Return the entries that were claimed too often without being finished, oldest first.
-
-        for entry in await queue.dead():
-            print(entry.id, entry.data)
-        """
+        """Return the entries that were claimed too often without being finished, oldest first."""
         found = []
-        for bucket in await self._calls.names(self._places.dead):
-            folder = self._places.bucket(bucket).dead
-            for name in sorted(await self._calls.names(folder), key=by_age):
+        for bucket in await self._calls.names(f"{self._root}/dead"):
+            folder = f"{self._root}/dead/{bucket}"
+            for name in sorted(await self._calls.names(folder), key=_by_age):
                 znode = await self._calls.find(f"{folder}/{name}")
                 if znode is not None:
-                    found.append(Entry(id_of(name), znode.data))
+                    found.append(Entry(_id_of(name), znode.data))
         return found
 
-    async def _newest(self) -> Bucket:
-        """Return a bucket that has room for another entry."""
+    async def _newest(self) -> str:
+        """Return the path of a bucket that has room for another entry."""
+        entries = f"{self._root}/entries"
         while True:
-            names = await self._calls.names(self._places.entries)
-            self._places.refuse_kazoos(self._calls, names)
-            number = int(names[-1]) if names else 0
-            if names:
-                bucket = self._places.bucket(names[-1])
-                stat = await self._calls.exists(bucket.path)
-                if stat is not None and creations(stat) < self._bucket_entries:
-                    return bucket
-            bucket = self._places.bucket(f"{number + 1:010d}")
-            await self._calls.ensure(bucket.taken)
+            buckets = await self._calls.names(entries)
+            self._claims.refuse_kazoos(buckets)
+            number = int(buckets[-1]) if buckets else 0
+            stat = await self._calls.exists(f"{entries}/{buckets[-1]}") if buckets else None
+            # Count the entries that it ever had: its cversion counts creations and deletions.
+            if stat is not None and (stat.cversion + stat.num_children) // 2 < self._bucket_entries:
+                return f"{entries}/{buckets[-1]}"
+            await self._calls.ensure(f"{self._root}/taken/{number + 1:010d}")  # rule 5
             try:
-                await self._calls.create(bucket.path, b"")
+                await self._calls.create(f"{entries}/{number + 1:010d}", b"")
             except (NodeExists, ReplyLost):
                 continue
             except NoNode:
-                await self._places.ensure(self._calls)
+                await self._claims.ensure_parts()
 
-    async def _sweep(self) -> None:
+    async def _sweep(self, marks: str) -> None:
         # A new znode tells the servers' time. It is ephemeral in case its delete is lost.
         with suppress(ZooKeeperError):  # the put itself reports what is wrong
-            folder = await self._calls.exists(self._places.marks)
+            folder = await self._calls.exists(marks)
             if folder is None or folder.num_children < once.MARKS_MAX:
                 return
             path, stat = await self._calls.create(
-                f"{self._places.marks}/now-", b"", CreateFlag.EPHEMERAL_SEQUENTIAL
+                f"{marks}/now-", b"", CreateFlag.EPHEMERAL_SEQUENTIAL
             )
             self._calls.loop.post(OpCode.DELETE, DeleteRequest(path, -1))
-            await once.sweep(self._calls, folder, self._places.marks, stat.ctime_ms)
+            await once.sweep(self._calls, folder, marks, stat.ctime_ms)

@@ -1,19 +1,92 @@
-"""The connections of the kit's clients: the client's stream, and the replica's end."""
+"""The kit's network: its delays, the faults of single requests, and both ends of a connection."""
 
 import errno
-from typing import Protocol
+import logging
+import random
+from collections import Counter
+from typing import Literal
 
+import attrs
 import trio
 
-from coord.client.testing.loop import LoopNetwork
-from coord.client.testing.mishaps import Mishap
-from coord.virtual.network import Pipe
-from coord.virtual.process import ConnectionEnd, VirtualProcess
+from coord.client.logs import LibraryLog
+from coord.client.testing.loop import Loop
+from coord.virtual.ensemble import MemoryProcess
+from coord.virtual.network import Party, Pipe, VirtualNetwork
+from coord.virtual.process import ConnectionEnd
 from coord.wire.frames import FrameBuffer, encode_frame, encode_reply
 from coord.wire.numbers import OpCode
 
+LOG = LibraryLog("testing")
+
 ANY_LENGTH = (1 << 31) - 1
 """The replica enforces the limit of a frame's length."""
+
+Kind = Literal["drop reply", "drop request", "ignore", "refuse"]
+"""Dropping a reply or a request breaks the connection; the other two leave it open."""
+
+UNASKED = frozenset(
+    {
+        OpCode.CREATE_SESSION,
+        OpCode.CLOSE_SESSION,
+        OpCode.PING,
+        OpCode.SYNC,
+        OpCode.AUTH,
+        OpCode.SET_WATCHES,
+        OpCode.SET_WATCHES2,
+        OpCode.REMOVE_WATCHES,
+    }
+)
+"""Requests that a client sends by itself. Only a mishap that names their op code meets them."""
+
+
+@attrs.frozen(eq=False)
+class Mishap:
+    """A fault that a test has planned. It waits for the next matching request."""
+
+    kind: Kind
+    dialer: object | None
+    """The client whose request it waits for; None: any client."""
+    opcode: OpCode | None
+    """None: any request but those in `UNASKED`."""
+    error: int = 0
+    """The error code with which `refuse` answers."""
+    happened: trio.Event = attrs.field(factory=trio.Event)
+
+    def meets(self, dialer: object, opcode: int) -> bool:
+        """Whether this request matches."""
+        if self.dialer is not None and self.dialer is not dialer:
+            return False
+        return opcode not in UNASKED if self.opcode is None else opcode == self.opcode
+
+
+class LoopNetwork(VirtualNetwork):
+    """A network with random delays and planned mishaps, which logs its traffic."""
+
+    def __init__(self, loop: Loop, chance: random.Random, latency: float) -> None:
+        super().__init__(loop)
+        self.loop = loop
+        self._chance = chance
+        self._latency = latency
+        self.mishaps: list[Mishap] = []
+        self.requests: Counter[int] = Counter()
+
+    def meet(self, dialer: "Dialer", opcode: int) -> Mishap | None:
+        """Count a request that has arrived, and return its mishap, if any."""
+        self.requests[opcode] += 1
+        mishap = next((each for each in self.mishaps if each.meets(dialer, opcode)), None)
+        if mishap is not None:
+            self.mishaps.remove(mishap)
+        return mishap
+
+    def delay(self, sender: Party, receiver: Party, data: bytes | None) -> float:  # noqa: ARG002
+        """Draw between 0 and twice the latency."""
+        return self._chance.uniform(0, 2 * self._latency) if self._latency else 0.0
+
+    def trace(self, *words: object) -> None:
+        """Log an event at the level DEBUG."""
+        if LOG.isEnabledFor(logging.DEBUG):
+            LOG.debug("%.6f %s", trio.current_time(), " ".join(map(str, words)))
 
 
 class ClientStream(trio.abc.Stream):
@@ -68,23 +141,14 @@ class ClientStream(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
 
-class Servers(Protocol):
-    """The ensemble, as a `Dialer` sees it."""
-
-    network: LoopNetwork
-
-    async def running(self, dialer: "Dialer", replica: int) -> VirtualProcess | None:
-        """Wait until a client reaches a replica; return its process, or None if it is down."""
-
-    def meet(self, dialer: "Dialer", opcode: int) -> Mishap | None:
-        """Return the mishap, if any, for a request that has arrived."""
-
-
 class Dialer:
     """Opens the connections of one client, in place of `trio.open_tcp_stream`."""
 
-    def __init__(self, servers: Servers, number: int) -> None:
-        self._servers = servers
+    def __init__(
+        self, network: LoopNetwork, running: dict[int, MemoryProcess], number: int
+    ) -> None:
+        self.network = network
+        self._running = running
         self._number = number
         self._dialed = 0
 
@@ -93,13 +157,14 @@ class Dialer:
 
     async def open_stream(self, _host: str, port: int) -> trio.abc.Stream:
         """Connect to the replica whose id is `port`. Raises OSError if it is down."""
-        process = await self._servers.running(self, port)
+        await self.network.loop.until(lambda: self.network.reaches(self, port))
+        process = self._running.get(port)
         if process is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"replica {port} does not run")
         self._dialed += 1
         stream = ClientStream()
         address = f"127.0.0.1:{self._number}-{self._dialed}"
-        KitConnection(self._servers, process, self, address, stream)
+        KitConnection(process, self, address, stream)
         return stream
 
 
@@ -107,17 +172,11 @@ class KitConnection(ConnectionEnd):
     """The replica's end of a connection. Mishaps meet requests and replies here."""
 
     def __init__(
-        self,
-        servers: Servers,
-        process: VirtualProcess,
-        dialer: Dialer,
-        address: str,
-        stream: ClientStream,
+        self, process: MemoryProcess, dialer: Dialer, address: str, stream: ClientStream
     ) -> None:
         super().__init__(process, address, address)
         self.dialer = dialer
-        self._servers = servers
-        self._network = network = servers.network
+        self._network = network = dialer.network
         self._down = Pipe(network, process.id, dialer, stream.arrived)
         stream.up = Pipe(network, dialer, process.id, self._arrived)
         self._frames = FrameBuffer(ANY_LENGTH)
@@ -142,7 +201,7 @@ class KitConnection(ConnectionEnd):
             xid = int.from_bytes(frame[:4], signed=True)
             opcode = int.from_bytes(frame[4:8], signed=True)
         self._is_greeted = True
-        mishap = self._servers.meet(self.dialer, opcode)
+        mishap = self._network.meet(self.dialer, opcode)
         if mishap is not None:
             self._network.trace(self.dialer, mishap.kind, opcode)
             if mishap.kind == "drop reply":

@@ -4,19 +4,13 @@ One Trio task runs all replicas. It handles everything that is due before time g
 latency a request is answered, and applied on all replicas, at the moment when it is sent.
 """
 
-import logging
-import random
 from collections.abc import Callable
 from typing import Any
 
 import trio
 
-from coord.client.logs import LibraryLog
 from coord.virtual.ensemble import MemoryEnsemble, MemoryProcess
-from coord.virtual.network import Party, VirtualNetwork
 from coord.virtual.timeline import Timeline
-
-LOG = LibraryLog("testing")
 
 
 class Loop(Timeline):
@@ -78,25 +72,6 @@ class Loop(Timeline):
         await trio.lowlevel.checkpoint()
         while not condition():
             await self._waiting.park()
-
-
-class LoopNetwork(VirtualNetwork):
-    """A network with random delays, which logs its traffic."""
-
-    def __init__(self, loop: Loop, chance: random.Random, latency: float) -> None:
-        super().__init__(loop)
-        self.loop = loop
-        self._chance = chance
-        self._latency = latency
-
-    def delay(self, sender: Party, receiver: Party, data: bytes | None) -> float:  # noqa: ARG002
-        """Draw between 0 and twice the latency."""
-        return self._chance.uniform(0, 2 * self._latency) if self._latency else 0.0
-
-    def trace(self, *words: object) -> None:
-        """Log an event at the level DEBUG."""
-        if LOG.isEnabledFor(logging.DEBUG):
-            LOG.debug("%.6f %s", trio.current_time(), " ".join(map(str, words)))
 
 
 class LoopEnsemble(MemoryEnsemble):

@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import Unpack
 
@@ -10,18 +10,13 @@ import attrs
 import trio
 
 from coord import jute
-from coord.client import (
-    Client,
-    ClientConfig,
-    connect,
-)
+from coord.client import Client, ClientConfig, connect
 from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
 from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
-from coord.client.testing.connections import Dialer, KitConnection
-from coord.client.testing.loop import Loop, LoopEnsemble, LoopNetwork
-from coord.client.testing.mishaps import Kind, Mishap
+from coord.client.testing.connections import Dialer, Kind, KitConnection, LoopNetwork, Mishap
+from coord.client.testing.loop import Loop, LoopEnsemble
 from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
@@ -59,10 +54,10 @@ class Ensemble:
         settings = Settings(
             FORMAT_LEVEL, chance.randbytes(32), chance.randbytes(16), None, ttl_nodes=True
         )
-        self.requests: Counter[int] = Counter()
-        """The number of requests received, by OpCode; CREATE_SESSION counts handshakes."""
         self._loop = Loop()
         self.network = LoopNetwork(self._loop, chance, latency)
+        self.requests: Counter[int] = self.network.requests
+        """The number of requests received, by OpCode; CREATE_SESSION counts handshakes."""
         node = NodeSettings(
             id=1,
             disk_id=1,
@@ -74,11 +69,8 @@ class Ensemble:
         )
         disk_ids = [chance.randrange(1, 1 << 62) for _ in ids]
         self._world = LoopEnsemble(self.network, node, disk_ids, chance.randint)
-        self._mishaps: list[Mishap] = []
         self._dialers: dict[Client, Dialer] = {}
         self._dialers_made = 0
-
-    # --------------------------------------------------------------------------------- clients
 
     @property
     def hosts(self) -> str:
@@ -125,34 +117,14 @@ class Ensemble:
             async with client.connect(servers.hosts, **here) as zk:
                 await zk.sync()
 
-        Other methods cannot name such a client. Raises OSError if the replica is down.
-
-        host: a replica, as `hosts` names it.
-        port: any.
+        `host` and `port` name a replica, as in `hosts`. Other methods cannot name such a client.
+        Raises OSError if the replica is down.
         """
         return await self._new_dialer().open_stream(host, port)
 
     def _new_dialer(self) -> Dialer:
         self._dialers_made += 1
-        return Dialer(self, self._dialers_made)
-
-    async def running(self, dialer: Dialer, replica: int) -> MemoryProcess | None:
-        """Wait until a client reaches a replica; return its process, or None if it is down.
-
-        For the client's own use.
-        """
-        await self._loop.until(lambda: self.network.reaches(dialer, replica))
-        return self._world.running.get(replica)
-
-    def meet(self, dialer: Dialer, opcode: int) -> Mishap | None:
-        """Count a request, and return its mishap, if any. For the client's own use."""
-        self.requests[opcode] += 1
-        mishap = next((each for each in self._mishaps if each.meets(dialer, opcode)), None)
-        if mishap is not None:
-            self._mishaps.remove(mishap)
-        return mishap
-
-    # ---------------------------------------------------------------------------------- replicas
+        return Dialer(self.network, self._world.running, self._dialers_made)
 
     @property
     def replicas(self) -> tuple[int, ...]:
@@ -225,8 +197,6 @@ class Ensemble:
             raise ValueError(f"replica {replica} {what}")
         return process
 
-    # ---------------------------------------------------------------------------------- sessions
-
     async def expire(self, session: Client | int) -> None:
         """Expire the session of a client, or the one with this id; return when it has ended.
 
@@ -254,19 +224,15 @@ class Ensemble:
         known = leader.replica.machine.session(session_id)
         return known is None or known.attachment != attachment
 
-    # ----------------------------------------------------------------------------------- network
-
     def partition(self, *side: Client | int) -> None:
-        """Partition these replicas and clients from all others, including future clients.
+        """Partition the replicas and clients of `side` from all others, even later ones.
 
             servers.partition(zk)  # a client that reaches nobody
             servers.partition(servers.leader, zk)  # a leader without followers, and its client
 
         Connections do not break. As with TCP, data wait until `heal`.
-
-        side: replicas and clients; all others are the other side.
         """
-        self.network.part(self._parties(side))
+        self.network.part(frozenset(map(self._party, side)))
 
     def cut(self, one: Client | int, *others: Client | int) -> None:
         """Cut `one` off from `others` in both directions; data wait as in `partition`.
@@ -278,23 +244,18 @@ class Ensemble:
             self.network.cut(self._party(one), self._party(other))
 
     def heal(self, *parties: Client | int) -> None:
-        """Undo the partitions and cuts that name one of these parties.
+        """Undo the partitions and cuts that name one of these `parties`; without any, undo all.
 
-            servers.partition(zk, servers.leader)
-            servers.heal(zk)
-            servers.disconnect(zk)
-            await zk.sync()  # on a new connection
-
-        parties: replicas and clients; without any, all partitions and cuts are undone.
+        servers.partition(zk, servers.leader)
+        servers.heal(zk)
+        servers.disconnect(zk)
+        await zk.sync()  # on a new connection
         """
-        self.network.heal(self._parties(parties))
+        self.network.heal(frozenset(map(self._party, parties)))
         self._world.dial()
 
     def disconnect(self, zk: Client | None = None) -> None:
-        """Break the connection of a client, by default of all. They may reconnect at once.
-
-        zk: the client.
-        """
+        """Break the connection of `zk`, by default of all clients. They may reconnect at once."""
         for process in self._world.running.values():
             self._break_connections(process, zk)
 
@@ -303,9 +264,6 @@ class Ensemble:
             assert isinstance(connection, KitConnection)
             if zk is None or connection.dialer is self._dialer(zk):
                 connection.break_off()
-
-    def _parties(self, named: Iterable[Client | int]) -> frozenset[Party]:
-        return frozenset(map(self._party, named))
 
     def _party(self, named: Client | int) -> Party:
         if isinstance(named, Client):
@@ -320,8 +278,6 @@ class Ensemble:
             raise ValueError("a client that this ensemble's `connect` has not made, or has closed")
         return dialer
 
-    # ---------------------------------------------------------------------------------- requests
-
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
         """Carry out the next request, then break the connection before the reply is sent.
 
@@ -329,10 +285,10 @@ class Ensemble:
             await zk.create("/me", ephemeral=True)  # the client finds the znode afterwards
             assert dropped.is_set()
 
+        zk: whose request; None: any client's.
         opcode: which kind of request; None: any but pings and others that a client sends itself.
-        Returns an event that is set when the fault has happened.
 
-        zk: the client.
+        Returns an event that is set when the fault has happened.
         """
         return self._plan("drop reply", zk, opcode)
 
@@ -343,10 +299,7 @@ class Ensemble:
 
             servers.drop_next_request(zk)
 
-        Otherwise like `drop_next_reply`.
-
-        zk: the client.
-        opcode: which kind of request, as OpCode.SET_DATA; None: any.
+        `zk`, `opcode` and the result are as for `drop_next_reply`.
         """
         return self._plan("drop request", zk, opcode)
 
@@ -359,10 +312,7 @@ class Ensemble:
             with trio.move_on_after(1):
                 await zk.get("/a")
 
-        Otherwise like `drop_next_reply`.
-
-        zk: the client.
-        opcode: which kind of request, as OpCode.SET_DATA; None: any.
+        `zk`, `opcode` and the result are as for `drop_next_reply`.
         """
         return self._plan("ignore", zk, opcode)
 
@@ -371,9 +321,7 @@ class Ensemble:
 
             servers.refuse_next(client.NoAuth.code)
 
-        Returns an event that is set when the fault has happened.
-
-        zk: the client.
+        `zk` and the result are as for `drop_next_reply`.
         """
         return self._plan("refuse", zk, None, error)
 
@@ -381,14 +329,12 @@ class Ensemble:
         self, kind: Kind, zk: Client | None, opcode: OpCode | None, error: int = 0
     ) -> trio.Event:
         dialer = None if zk is None else self._dialer(zk)
-        self._mishaps.append(Mishap(kind, dialer, opcode, error))
-        return self._mishaps[-1].happened
-
-    # ----------------------------------------------------------------------------------- its task
+        mishap = Mishap(kind, dialer, opcode, error)
+        self.network.mishaps.append(mishap)
+        return mishap.happened
 
     async def keep_running(
-        self,
-        task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED,
+        self, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Run the replicas until the scope in `task_status` is cancelled. For the client's own use.
 

@@ -5,7 +5,7 @@ import trio
 
 from coord import client
 from coord.client.recipes.discovery import STRATEGIES
-from coord.client.recipes.health import HealthCheck
+from coord.client.recipes.membership import HealthCheck
 from tests.client.conftest import at_real_servers
 from tests.client.waiting import leave, until_quiet
 

@@ -14,7 +14,7 @@ from coord import client
 from coord.client import mirror
 from coord.client.feed import READS_MIN
 from coord.client.recipes import lease_holder, strays
-from coord.client.recipes.health import HealthCheck
+from coord.client.recipes.membership import HealthCheck
 from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
 from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
