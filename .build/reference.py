@@ -42,8 +42,10 @@ def entry(name: Named) -> Iterator[str]:
     for paragraph in paragraphs(name.text):
         if is_example(paragraph):
             yield textwrap.indent(textwrap.dedent(paragraph), "    ")
-        else:
+        elif re.match(r"\w+: ", paragraph):
             yield re.sub(r"^(\w+): (?=\S)", r"* `\1`: ", paragraph, flags=re.MULTILINE)
+        else:
+            yield paragraph
     if not is_member and inspect.isclass(value):
         yield from attributes(value, name.text)
 

@@ -32,6 +32,9 @@ INTERNAL = "For the client's own use"
 INTERNAL_TYPES = ("CancelScope", "Registration")
 """Those of attributes that are not for users."""
 
+HIDDEN_BASES = ("Collector", "Forgettable")
+"""They give users no member."""
+
 WITHOUT_WAITING = {"__aenter__": "__enter__", "__aexit__": "__exit__", "aclose": "close"}
 WITHOUT_WAITING |= {"__aiter__": "__iter__", "__anext__": "__next__"}
 PROTOCOLS = {"__getitem__", "__len__", "__contains__", "__iter__", *WITHOUT_WAITING}
@@ -274,7 +277,7 @@ class StubForThreads(Stub):
         return sorted(made.values())
 
     def class_(self, cls: Definition) -> str:
-        bases = [each for each in cls.node.bases if ast.unparse(each) != "Forgettable"]
+        bases = [each for each in cls.node.bases if not ast.unparse(each).startswith(HIDDEN_BASES)]
         listed = ", ".join(self.type(cls.module, each) for each in bases)
         body = textwrap.indent("\n".join(self.members(cls)), "    ")
         head = f"class {cls.name}({listed}):".replace("()", "")

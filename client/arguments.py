@@ -75,9 +75,8 @@ def refuse_odd_request(request: Any) -> None:
     """Raise ValueError for an argument that keeps the request from being encoded."""
     for part in [each.request for each in getattr(request, "operations", ())] or [request]:
         refuse_odd_data(getattr(part, "data", None))
-        if isinstance(path := getattr(part, "path", ""), str) and re.search(
-            "[\ud800-\udfff]", path
-        ):
+        path = getattr(part, "path", "")
+        if isinstance(path, str) and re.search("[\ud800-\udfff]", path):
             raise ValueError(f"{path!r}: {fault_of_path(path)}")
         version, acl = getattr(part, "version", 0), getattr(part, "acl", None) or ()
         if not isinstance(version, int):

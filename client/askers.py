@@ -84,9 +84,8 @@ class Asker(ABC):
 
     def _is_alone(self) -> bool:
         """Whether the program has no other thread or task that could leave a block."""
-        return (
-            sum(not each.name.startswith(("coord ", "Trio ")) for each in threading.enumerate()) < 2
-        )
+        names = [each.name for each in threading.enumerate()]
+        return sum(not name.startswith(("coord ", "Trio ")) for name in names) < 2
 
     def describe(self) -> str:
         """Return the asker's name and current line."""

@@ -12,20 +12,9 @@ from weakref import ref
 
 from outcome import Error, Outcome, Value, acapture
 
-from coord.client import standstill
+from coord.client import bridge, standstill
 from coord.client.askers import Asker, note_parent
-from coord.client.bridge import (
-    Abandoned,
-    Block,
-    Body,
-    Errand,
-    TrioThread,
-    Visit,
-    awaited_by,
-    is_body_error,
-    loss_in,
-    take_back,
-)
+from coord.client.bridge import Abandoned, Block, Body, Errand, TrioThread, Visit
 from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import CLOSED, ClientClosed
 from coord.client.logs import LibraryLog
@@ -87,7 +76,7 @@ class Answers:
 
 def _note_wait(cancelled: asyncio.CancelledError, outcome: Outcome[Any]) -> None:
     """Note the wait on the cancellation, from which asyncio raises its TimeoutError."""
-    for sentence in awaited_by(outcome):
+    for sentence in bridge.awaited_by(outcome):
         cancelled.add_note(sentence)
 
 
@@ -214,7 +203,7 @@ class TaskBody:
             result = function(*self.begin(arguments))
             return await result if isawaitable(result) else result
 
-        if (lost := loss_in(arguments, self.thread)) is not None:
+        if (lost := bridge.loss_in(arguments, self.thread)) is not None:
             self.body.end(Error(lost))
         else:
             self.end(await acapture(call))
@@ -296,7 +285,7 @@ class TaskScope(Enterable):
         self._block = Block(inside.body, self._enter, tells, self._asker, _bodies(task))
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
-        if (lost := loss_in(value, self._thread)) is not None:
+        if (lost := bridge.loss_in(value, self._thread)) is not None:
             inside.body.end(Error(Abandoned()))  # no body has run: the block must not commit
             await self._ended.end(_requests(), self._hurry)
             raise lost
@@ -322,7 +311,7 @@ class TaskScope(Enterable):
                 self._ended.put(self._block.life.outcome)
         self._inside.end(Value(None) if error is None else Error(error))
         outcome = await self._ended.end(self._requests, self._hurry)
-        if isinstance(outcome, Error) and not is_body_error(outcome, error):
+        if isinstance(outcome, Error) and not bridge.is_body_error(outcome, error):
             raise outcome.error
         if error is not None:
             error.__traceback__ = trace  # omit the frames of the Trio thread
@@ -347,7 +336,7 @@ class Asyncio(Flavour):
         thread, answers, task = remote._thread, Answers(), asyncio.current_task()  # noqa: SLF001
         errand = make(thread, function, answers.put, TaskAsker(task), _bodies(task))
         errand.start()
-        refuse = partial(take_back, thread, function)
+        refuse = partial(bridge.take_back, thread, function)
         return self.wrap(await _wait(answers, errand.cancel, answers, refuse), thread)
 
     def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:

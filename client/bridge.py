@@ -243,7 +243,8 @@ class Body:
     """The id of the thread that runs the body or its loop."""
     holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
     """The holds that the body began with."""
-    _waits_for: "set[Errand]" = attrs.field(factory=set, init=False)
+    errands: "set[Errand]" = attrs.field(factory=set, init=False)
+    """The body's running calls, which are cancelled when it has to end."""
     _end: Outcome[Any] | None = attrs.field(default=None, init=False)
     _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
 
@@ -270,15 +271,15 @@ class Body:
             await self._until_ended()
         except trio.Cancelled:  # the body may still run to its end
             if not self._ended.is_set():
-                self._interrupt()
+                self.is_over = True
+                for errand in self.errands:
+                    errand.cancel()
+                self._on_over()
             with trio.CancelScope(shield=True):
                 with trio.move_on_after(standstill.PATIENCE_SECONDS):
                     await self._until_ended()
-                if (
-                    not self._ended.is_set()
-                    and PROCESS.ended_by is None
-                    and (line := standstill.line_of(self.runs_in) or self._line())
-                ):
+                goes_on = not self._ended.is_set() and PROCESS.ended_by is None
+                if goes_on and (line := standstill.line_of(self.runs_in) or self._line()):
                     _log.warning(
                         "a hold is lost, but its body goes on, at %s:"
                         " call held.check() before each side effect there",
@@ -296,22 +297,6 @@ class Body:
                 self.end(Error(Abandoned()))
             with trio.move_on_after(LOOK_SECONDS):
                 await self._ended.wait()
-
-    def wait_for(self, errand: "Errand") -> None:
-        """Register an errand to cancel when the body has to end; cancel it now if that is so."""
-        self._waits_for.add(errand)
-        if self.is_over:
-            errand.stop()
-
-    def stop_waiting_for(self, errand: "Errand") -> None:
-        """Unregister an errand."""
-        self._waits_for.discard(errand)
-
-    def _interrupt(self) -> None:
-        self.is_over = True
-        for errand in self._waits_for:
-            errand.cancel()
-        self._on_over()
 
 
 @frozen
@@ -371,11 +356,13 @@ class Errand:
     def detach(self) -> None:
         """Keep running even if the caller's bodies have to end."""
         for body in self._within:
-            body.stop_waiting_for(self)
+            body.errands.discard(self)
 
     def _attach(self) -> None:
         for body in self._within:
-            body.wait_for(self)
+            body.errands.add(self)
+            if body.is_over:
+                self.stop()
 
     async def _run(self) -> None:
         ASKER.set(self._asker)
@@ -391,7 +378,7 @@ class Errand:
                 except (trio.Cancelled, BaseExceptionGroup) as cancelled:
                     outcome = Error(Abandoned(*getattr(cancelled, "__notes__", ())))
                     raise
-        except BaseException as error:  # noqa: BLE001  (it belongs to who waits)
+        except BaseException as error:  # noqa: BLE001  (the caller raises it)
             outcome = Error(error)
         self._end(outcome)
 
@@ -425,7 +412,7 @@ class ReadErrand(Errand):
         self._attach()
         try:
             self._is_posted = not self._is_cancelled and self._post(self._answer)
-        except Exception as error:  # noqa: BLE001  (it belongs to who waits)
+        except Exception as error:  # noqa: BLE001  (the caller raises it)
             self._end(Error(error))
             return
         if self._is_posted:
@@ -465,8 +452,7 @@ class Block:
         self._tell_entered, self._tell_ended = tells
         self._is_entered = False
         self.life = Errand(body.thread, self._live, self._end, asker, within)
-        """Enters and leaves the block. Cancelling it after the body has ended cuts the exit
-        short."""
+        """Enters and leaves the block. Cancelling it after the body cuts the exit short."""
 
     def give_up(self) -> None:
         """Stop entering, and release whatever was acquired."""

@@ -1,12 +1,4 @@
-"""A local copy of a subtree, which answers reads without a request.
-
-    async with zk.cache("/services/web") as cache:
-        hosts = [cache[f"/{name}"].data for name in cache.children()]
-
-Each state shows the subtree at one moment: all changes up to `zxid`, and none after it. A state is
-never a mixture. While the cache reads everything again after a lost connection, it keeps the old
-state, and `stale_since` tells its age.
-"""
+"""A local copy of a subtree, which answers reads without a request."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from inspect import isawaitable
@@ -30,6 +22,9 @@ class Cache(Mapping[str, Znode]):
             for name in cache.children():
                 print(name, cache[f"/{name}"].data)
             print(cache.zxid, cache.stale_since)
+
+    Each state shows one moment: all changes up to `zxid`, and none after it. While the cache reads
+    everything again after a lost connection, it keeps the old state; `stale_since` tells its age.
 
     It is empty while the root is missing. It omits znodes that this client may not read, and
     "/zookeeper". The names of one znode's children may take up to 64 MiB; beyond that coord answers
@@ -57,10 +52,7 @@ class Cache(Mapping[str, Znode]):
         return len(self._feed.mirror.nodes.znodes)
 
     def children(self, path: str = "/") -> list[str]:
-        """Return the names of a znode's children, sorted; [] if the znode is missing.
-
-        path: below the root of the cache, which is "/".
-        """
+        """Return the sorted names of the children of `path`; [] if that znode is missing."""
         return sorted(self._feed.mirror.nodes.names.get(path, ()))
 
     @property
@@ -85,7 +77,7 @@ class Cache(Mapping[str, Znode]):
 
         Taking it costs nothing. While it is kept, the next change copies the whole cache.
         """
-        return self._feed.tree()
+        return self._feed.mirror.tree()
 
     def states(self) -> "CacheStates":
         """Iterate over the states: the current one at once, then the latest after each change.
@@ -130,13 +122,11 @@ class Cache(Mapping[str, Znode]):
         return self._feed.mirror.published
 
     async def wait_beyond(self, seen: int) -> None:
-        """Wait for a state later than a given one.
+        """Wait for a state later than number `seen`, an earlier value of `published`.
 
-            async with zk.cache("/services/web") as cache:
-                seen = cache.published
-                await cache.wait_beyond(seen)
-
-        seen: an earlier value of `published`.
+        async with zk.cache("/services/web") as cache:
+            seen = cache.published
+            await cache.wait_beyond(seen)
         """
         while self.published <= seen:
             await self._next_update()
@@ -181,9 +171,6 @@ class CacheStates(Iteration[Tree]):
         await self._cache.wait_beyond(self._seen)
         self._seen = self._cache.published
         return self._cache.snapshot()
-
-    def _leave(self) -> None:
-        """Nothing was registered."""
 
 
 @scope

@@ -6,6 +6,7 @@ instead, for the caller that knows what the write means.
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import Any, TypeVar
 
 import trio
@@ -15,18 +16,11 @@ from coord.client.connection import Decode, Pending
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
 from coord.client.session_loop import SessionLoop
-from coord.client.waiting import note_wait, reply_to, waiting_for
+from coord.client.waiting import note_request, waiting_for
 from coord.client.watch_registry import EventListener, WatchRegistry
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
-from coord.wire.errors import (
-    NoAuth,
-    NodeExists,
-    NoNode,
-    NotReadOnly,
-    ThrottledOp,
-    Unimplemented,
-)
+from coord.wire.errors import NoAuth, NodeExists, NoNode, NotReadOnly, ThrottledOp, Unimplemented
 from coord.wire.numbers import CreateFlag, OpCode, Permission, WatcherType
 from coord.wire.records import Acl, Id
 from coord.wire.requests import (
@@ -100,7 +94,7 @@ class Calls:
             except ReplyLost:
                 continue
             except trio.Cancelled as cancelled:
-                self._note_request(cancelled, opcode, request)
+                note_request(cancelled, opcode, request, self.loop)
                 raise
 
     async def write(
@@ -114,12 +108,8 @@ class Calls:
         try:
             return await self.loop.call(opcode, request, session, decode=decode, waits=self.waits)
         except trio.Cancelled as cancelled:
-            self._note_request(cancelled, opcode, request)
+            note_request(cancelled, opcode, request, self.loop)
             raise
-
-    def _note_request(self, cancelled: trio.Cancelled, opcode: OpCode, request: object) -> None:
-        path = self.user_path(getattr(request, "path", None) or "")
-        note_wait(cancelled, reply_to(opcode, path), self.loop)
 
     def waiting_for(self, what: str, path: str) -> AbstractContextManager[None]:
         """If the block is cancelled, note what it waited for, such as "the lock" and its path."""
@@ -139,10 +129,9 @@ class Calls:
     ) -> Stat | None:
         """Return the Stat of a znode, None when there is none. A watch is set either way."""
         watch = watch and self.watches.arms(path, WatcherType.DATA)
+        request = ExistsRequest(path, watch)
         try:
-            stat: Stat = await self.read(
-                OpCode.EXISTS, ExistsRequest(path, watch), session, Stat.read
-            )
+            stat: Stat = await self.read(OpCode.EXISTS, request, session, Stat.read)
         except NoNode:
             return None
         return stat
@@ -215,13 +204,11 @@ class Calls:
         self, path: str, acl: tuple[Acl, ...] = OPEN_ACL, *, container: bool = False
     ) -> None:
         """Create a znode and its ancestors where they are missing."""
-        # the lengths of the missing paths, the topmost last
-        ends = [len(path)] if path != "/" else []
+        ends = [len(path)] if path != "/" else []  # of the missing paths, the topmost last
         while ends:
+            is_container = container and len(ends) == 1
             try:
-                await self._ensure_one(
-                    path[: ends[-1]], acl, container=container and len(ends) == 1
-                )
+                await self._ensure_one(path[: ends[-1]], acl, container=is_container)
             except NoNode:
                 if parent := path.rindex("/", 0, ends[-1]):
                     ends.append(parent)
@@ -230,25 +217,19 @@ class Calls:
 
     async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
         """Create a znode if it is missing. Raise NoNode if its parent is."""
-        while True:
-            try:
-                flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
-                await self.create(path, b"", flag, acl=acl)
-            except ReplyLost:
-                continue
-            except NodeExists:
-                return
-            except NoAuth:
-                # Servers look at the ACL of the parent before they look for the znode.
-                if await self.exists(path) is None:
-                    raise
-                return
-            except Unimplemented:
-                if not container:
-                    raise
-                container = False
-            else:
-                return
+        flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
+        try:
+            await until_answered(partial(self.create, path, b"", flag, acl=acl))
+        except NodeExists:
+            pass
+        except NoAuth:
+            # Servers look at the ACL of the parent before they look for the znode.
+            if await self.exists(path) is None:
+                raise
+        except Unimplemented:
+            if not container:
+                raise
+            await self._ensure_one(path, acl, container=False)
 
     async def delete(self, path: str, version: int = -1, session: Session | None = None) -> None:
         """Delete a znode."""

@@ -89,16 +89,8 @@ class Client(Operations):
     ends. A cancelled recipe leaves nothing on the servers. Recipes create their path and its
     ancestors if these are missing.
 
-    A hold, such as a lock, is an async context manager that waits in a fair queue. With
-    `wait=False` it raises trio.WouldBlock instead of waiting, and with `wait=3` after 3 s. When the
-    client can no longer prove the hold, it cancels the body and raises LockLost. A task that asks
-    for a hold which it already has gets RuntimeError. All holds take these arguments:
-
-    data: tells others who the holder is.
-    layout: how the contender's znode is named. The default contends with kazoo and Curator too, and
-        makes go-zookeeper's Lock fail. Any other layout contends with that library alone; "zk" is
-        go-zookeeper. ValueError if that library has no such recipe.
-    prove: which replies prove the hold; overrides the setting of `connect`.
+    A hold, such as a lock, is an async context manager that waits in a fair queue. When the client
+    can no longer prove the hold, it cancels the body and raises LockLost. See `lock`.
     """
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
@@ -132,7 +124,9 @@ class Client(Operations):
         released one session timeout after the session is resumed. End this client's block first:
         two clients would take the session from each other. Raises Away as `session` does.
         """
-        return self._calls.loop.export(self.session)
+        session, zxid = self.session, self._calls.loop.zxid
+        session.is_exported = True
+        return ExportedSession(session.id, session.password, session.timeout, zxid)
 
     @property
     def state(self) -> State:
@@ -152,7 +146,7 @@ class Client(Operations):
         To hear of changes, give `connect` an instrument: see `Instrument.state`.
         """
         loop, state = self._calls.loop, self.state
-        reasons = {State.AWAY: loop.why_away, State.EXPIRED: loop.why_away}
+        reasons = {State.AWAY: loop.servers.why, State.EXPIRED: loop.servers.why}
         reasons[State.CLOSED] = "the block of connect has ended"
         return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
 
@@ -172,35 +166,29 @@ class Client(Operations):
         ]
 
     def watch(self, path: str) -> Watch:
-        """Iterate over the states of a znode: `Znode`, or None while it is missing.
+        """Iterate over the states of the znode at `path`: `Znode`, or None while it is missing.
 
-            async for znode in zk.watch("/app/settings"):
-                print("gone" if znode is None else znode.data)
-
-        path: the znode.
+        async for znode in zk.watch("/app/settings"):
+            print("gone" if znode is None else znode.data)
         """
         return Watch(self._calls, self._full(path))
 
     def watch_children(self, path: str) -> ChildrenWatch:
-        """Iterate over the names of children, sorted, or None while the parent is missing.
+        """Iterate over the sorted names of the children of `path`; None while it is missing.
 
-            async for names in zk.watch_children("/jobs"):
-                print(names or "nothing to do")
-
-        path: the znode.
+        async for names in zk.watch_children("/jobs"):
+            print(names or "nothing to do")
         """
         return ChildrenWatch(self._calls, self._full(path))
 
     def watch_tree(self, path: str) -> TreeWatch:
-        """Iterate over the states of a subtree: `Tree`, empty while there is none.
+        """Iterate over the states of the subtree at `path`: `Tree`, empty while there is none.
 
             async for tree in zk.watch_tree("/app"):
                 print(tree.zxid, dict(tree))
 
         Each `Tree` is the whole subtree at one moment. Raises NoAuth if this client may not read
         the root. Unreadable znodes below the root are left out.
-
-        path: the root of the subtree.
         """
         return TreeWatch(self._calls, self._full(path))
 
@@ -217,48 +205,41 @@ class Client(Operations):
     def events(
         self, path: str, *, recursive: bool = False, fill: bool = False
     ) -> Iteration[Event | Resynced]:
-        """Iterate over each `Event` of a znode, or also of all below it, and over `Resynced`.
+        """Iterate over each `Event` of `path`, with `recursive` also of all znodes below it.
 
             async for event in zk.events("/app", recursive=True, fill=True):
                 if isinstance(event, client.Event):
                     print(event.kind.name, event.path)
 
-        With `fill`, the client keeps each znode's Stat. After a gap, `Resynced` is then followed by
-        synthetic events for what changed. Raises Unimplemented with ZooKeeper before 3.6.
-
-        path: the znode.
-        recursive: whether to include the events of all descendants.
+        `Resynced` marks the start and each gap. With `fill`, the client keeps each znode's Stat,
+        and synthetic events tell what changed in a gap. Raises Unimplemented with ZooKeeper before
+        3.6.
         """
         refuse_odd_flags(recursive=recursive, fill=fill)
         events = FilledEvents if fill else Events
-        return events(self._calls, self._full(path), self._chroot, recursive=recursive)
+        return events(self._calls, self._full(path), recursive=recursive)
 
     def config(self, path: str, cls: type[T], *, codec: Codec = JSON) -> ConfigWatch[T]:
-        """Iterate over the states of a configuration: objects of a class, or `BadConfig`.
+        """Iterate over the states of the configuration at `path`: objects of a class, or errors.
 
             async for settings in zk.config("/app/settings", Settings):
                 if isinstance(settings, client.BadConfig):
                     log.warning("%s; going on as before", settings.problems)
 
         Invalid or missing data yield a `BadConfig`, with all problems and the last good value.
-
-        path: the znode.
-        codec: the format of the data; JSON by default.
+        `codec` is the format of the data; JSON by default.
         """
-        return ConfigWatch(self._calls, self._full(path), path, cls, codec)
+        return ConfigWatch(self._calls, self._full(path), cls, codec)
 
     def typed(self, path: str, cls: type[T], *, codec: Codec = JSON) -> Typed[T]:
-        """Return a znode as an object of a class, to get, create, update and watch.
+        """Return the znode at `path` as an object of a class, to get, create, update and watch.
 
             service = zk.typed("/services/web", Service)
             await service.update(lambda old: attrs.evolve(old, port=8080))
 
         `codec` is the format of the data; by default JSON, for attrs classes and plain types.
-
-        path: the znode.
         """
-        full = self._full(path)
-        return Typed(self, self._calls, full, path, cls, codec, self._lines)
+        return Typed(self, self._calls, self._full(path), cls, codec, self._lines)
 
     def lock(
         self,
@@ -269,15 +250,16 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
-        """Hold an exclusive lock.
+        """Hold the exclusive lock at `path`.
 
             async with zk.lock("/locks/nightly", b"host 7") as held:
                 await work(held.token)
 
-        path: the lock.
         data: what others see of the holder.
-        layout: which libraries it contends with: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
+        layout: how the contender's znode is named. The default contends with kazoo and Curator too,
+            and makes go-zookeeper's Lock fail. Any other layout contends with that library alone;
+            "zk" is go-zookeeper. ValueError if that library has no such recipe.
+        wait: False raises trio.WouldBlock instead of waiting; a number, such as 3, does after 3 s.
         prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
@@ -294,19 +276,13 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
-        """Hold a read/write lock alone: no other writer is inside, and no reader.
+        """Hold the read/write lock at `path` alone: no other writer is inside, and no reader.
 
             async with zk.write_lock("/locks/table") as held:
                 await held.client.set("/table", b"...")
 
-        In the layout "coord" this is `lock`.
-
-        path: the lock.
-        data: what others see of the holder.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
-
-        Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
+        In the layout "coord" this is `lock`. See there for `data`, `layout`, `wait` and `prove`,
+        and for the errors LockLost, RuntimeError and trio.WouldBlock.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
         return with_wait_limit(wait, partial(hold, Held, path, queue))
@@ -320,26 +296,19 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[ReadHeld]:
-        """Hold a read/write lock together with other readers.
+        """Hold the read/write lock at `path` together with other readers.
 
             async with zk.read_lock("/locks/table") as held:
                 rows = await read_table()
                 async with held.upgrade():
                     await write_table(rows)
 
-        A reader that arrives after a waiting writer waits for that writer. See `ReadHeld.upgrade`.
-        Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
-
-        path: the lock.
-        data: what others see of the holder.
-        layout: which libraries it contends with: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
+        A reader that arrives after a waiting writer waits for that writer. See `lock` for `data`,
+        `layout`, `wait` and `prove`, and for the errors LockLost, RuntimeError and trio.WouldBlock.
         """
         queue = self._queue(path, layout_of(SHARED, layout, "read/write lock"), data, prove)
-        return with_wait_limit(
-            wait, partial(hold, ReadHeld, path, attrs.evolve(queue, kind="read"))
-        )
+        readers = attrs.evolve(queue, kind="read")
+        return with_wait_limit(wait, partial(hold, ReadHeld, path, readers))
 
     def lock_all(
         self,
@@ -356,14 +325,8 @@ class Client(Operations):
                 await transfer(three.token, seven.token)
 
         All clients acquire in that order, so they cannot deadlock. Raises ValueError if a path is
-        named twice.
-
-        data: what others see of the holder.
-        layout: which libraries it contends with: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
-
-        Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
+        named twice. See `lock` for `data`, `layout`, `wait` and `prove`, and for the errors
+        LockLost, RuntimeError and trio.WouldBlock.
         """
         if isinstance(paths, str):
             raise ValueError(f"paths must be a list: [{paths!r}]")  # noqa: TRY004
@@ -383,27 +346,25 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Held]:
-        """Hold one of the permits of a semaphore.
+        """Hold one of the permits of the semaphore at `path`.
 
             async with zk.semaphore("/limits/exports", 3):
                 await export()
 
-        path: the semaphore.
         limit: the number of permits. The znode's data store it, and a stored limit takes
             precedence: change it with `set_limit`. None raises ValueError if no limit is stored.
             Curator's layout stores none, so all clients must pass the same limit.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
-        Raises LockLost when the permit is lost, and ValueError while kazoo or Curator has a
-        semaphore on this path: `layout` must say so.
+        While kazoo or Curator has a semaphore at this path, `layout` must name that library, or the
+        call raises ValueError. See `lock` for `data`, `wait` and `prove`, and for the errors
+        LockLost, RuntimeError and trio.WouldBlock.
         """
         chosen = layout_of(SEMAPHORES, layout, "semaphore")
         if limit is not None:
             refuse_fraction("limit", limit)
-        if limit is not None and limit < 1:
-            raise ValueError(f"a semaphore that admits {limit}")
-        if limit is None and chosen.limit is None:
+            if limit < 1:
+                raise ValueError(f"a semaphore that admits {limit}")
+        elif chosen.limit is None:
             raise ValueError(f"layout {layout!r} keeps no limit: it must be given")
         full = self._below_root(path)
         door = self._queue(path, chosen.door_layout, data, prove)
@@ -418,13 +379,11 @@ class Client(Operations):
         return with_wait_limit(wait, partial(hold, Held, path, semaphore))
 
     async def set_limit(self, path: str, limit: int) -> None:
-        """Change the limit of a semaphore. The new limit applies at once to all contenders.
+        """Change the limit of the semaphore at `path`. It applies at once to all contenders.
 
             await zk.set_limit("/limits/exports", 5)
 
         Lowering it revokes no permit. No new one is given until enough have been released.
-
-        path: the semaphore.
         """
         refuse_fraction("limit", limit)
         if limit < 0:
@@ -441,32 +400,25 @@ class Client(Operations):
         wait: bool | float = True,
         prove: Prove | None = None,
     ) -> AbstractAsyncContextManager[Term]:
-        """Wait to be elected, and lead while the block runs.
+        """Wait to win the election at `path`, and lead while the block runs.
 
             async with zk.lead("/svc", b"host:80") as term:
                 await serve(term.token)
 
         Observers see `data` until `term.update(data)` changes it. `term.resign()` ends the term
-        from inside the block; `term.resign_to(data)` also names the successor.
-
-        path: the election.
-        layout: which libraries it contends with: see `Client`.
-        wait: False: raise trio.WouldBlock instead of waiting; a number: a time limit in seconds.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
-
-        Raises LockLost when the hold is lost, RuntimeError for a task that holds it already.
+        from inside the block; `term.resign_to(data)` also names the successor. See `lock` for
+        `layout`, `wait` and `prove`, and for the errors LockLost, RuntimeError and trio.WouldBlock.
         """
         queue = self._queue(path, layout_of(ELECTIONS, layout, "election"), data, prove)
         return with_wait_limit(wait, partial(hold, Term, path, queue))
 
     def observe(self, path: str, *, layout: LayoutName = "coord") -> Observation:
-        """Iterate over the leaders of an election: `Leader`, or None while there is none.
+        """Iterate over the leaders of the election at `path`: `Leader`, or None without one.
 
             async for leader in zk.observe("/svc"):
                 print("nobody" if leader is None else leader.data)
 
-        path: the election.
-        layout: which libraries it contends with: see `Client`.
+        layout: as for `lock`.
         """
         chosen = layout_of(ELECTIONS, layout, "election")
         return Observation(self._queue(path, chosen, b"", None))
@@ -485,76 +437,65 @@ class Client(Operations):
 
             await zk.run_leader("/svc", serve, b"host:80", restart=Backoff(longest=60))
 
-        path: the election.
         work: is cancelled when the leadership is lost, or when it has called `term.resign()`.
-        data: what observers see.
         restart: the pauses between an error of `work` and the next candidacy. With None, or when
             the pauses are used up, the error is raised.
-        layout: which libraries it contends with: see `Client`.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
+
+        See `lead` for `path`, `data`, `layout` and `prove`.
         """
         refuse_no_function("work", work)
         lead = partial(self.lead, path, data, layout=layout, prove=prove)
         return await run_leader(lead, work, restart)
 
     def fence(self, path: str) -> StoredFence:
-        """Keep the highest fencing token seen in a znode, which is created if it is missing.
+        """Keep the highest fencing token seen in the znode at `path`, which is created if missing.
 
             await zk.fence("/fences/printer").admit(token)
 
         See `StoredFence.admit`; `client.Fence` is the same in memory.
-
-        path: the znode with the highest token.
         """
         self._full(path)
         return StoredFence(self, path)
 
     async def describe_lock(self, path: str, *, layout: LayoutName = "coord") -> LockDescription:
-        """Return the holders and the waiters of a lock or an election, in queue order.
+        """Return the holders and the waiters of the lock or election at `path`, in queue order.
 
             lock = await zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
-        path: the lock.
-        layout: which libraries it contends with: see `Client`.
+        layout: as for `lock`.
         """
         return await describe(self._queue(path, layout_of(SEEN, layout, "lock"), b"", None), path)
 
     def value(self, path: str) -> Value:
-        """Return shared bytes. Each change is applied exactly once.
+        """Return the shared bytes at `path`. Each change is applied exactly once.
 
-            cursor = zk.value("/jobs/cursor")
-            await cursor.update(lambda data: data + b".")
-
-        path: the znode.
+        cursor = zk.value("/jobs/cursor")
+        await cursor.update(lambda data: data + b".")
         """
         return Value(self._calls, self._below_root(path), self._lines)
 
     def counter(self, path: str) -> Counter:
-        """Return a shared number. Each addition is applied exactly once.
+        """Return the shared number at `path`. Each addition is applied exactly once.
 
-            served = await zk.counter("/served").add(1)
-
-        path: the znode.
+        served = await zk.counter("/served").add(1)
         """
         return Counter(self.value(path), path)
 
     def barrier(self, path: str) -> Barrier:
-        """Return a barrier that is closed while a znode is there.
+        """Return a barrier that is closed while there is a znode at `path`.
 
             async with zk.barrier("/migration").closed():
                 await migrate()
 
         Others wait for it with `await zk.barrier("/migration").wait()`.
-
-        path: the barrier.
         """
         return Barrier(path, self._below_root(path), self._calls, self._janitor)
 
     def double_barrier(
         self, path: str, count: int, *, prove: Prove | None = None
     ) -> AbstractAsyncContextManager[Round]:
-        """Enter a block together with other clients, and leave it together.
+        """Enter a block together with the other clients at `path`, and leave it together.
 
             async with zk.double_barrier("/phases/1", 3) as together:
                 await work_on_part(together.number, together.count)
@@ -564,8 +505,7 @@ class Client(Operations):
         body is cancelled and LockLost is raised; outside, the client waits again. Raises ValueError
         for a count below 1 or above 1000, and while a kazoo client waits at this path.
 
-        path: the barrier.
-        prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
+        prove: as for `lock`.
         """
         refuse_fraction("count", count)
         return entered(DoubleBarrier(*self._shared(prove), self._below_root(path), count), path)
@@ -579,7 +519,7 @@ class Client(Operations):
         check: Callable[[], object] | None = None,
         check_seconds: float = CHECK_SECONDS,
     ) -> AbstractAsyncContextManager[Member]:
-        """Be a member of a group while a block runs; register again after each lost session.
+        """Be a member of the group at `path` during a block; register again in each new session.
 
             async with zk.member("/workers", b"idle", name="host-7") as me:
                 await me.update(b"busy")
@@ -587,7 +527,6 @@ class Client(Operations):
         The block begins once the znode exists. If an earlier process has left a znode of that name,
         the member waits until it is gone.
 
-        path: the group.
         data: what others see of the member.
         name: the znode's name; None: a unique one.
         check: a health check. The member is in the group only while it passes, and the block begins
@@ -609,14 +548,10 @@ class Client(Operations):
         return membership(make, self._nursery, self._janitor, health)
 
     def members(self, path: str) -> Members:
-        """Iterate over the states of a group: the name and data of each member.
+        """Iterate over the states of the group at `path`: the name and data of each member.
 
-            async for members in zk.members("/workers"):
-                print(sorted(members))
-
-        Empty while there is no such group.
-
-        path: the group.
+        async for members in zk.members("/workers"):
+            print(sorted(members))  # empty while there is no such group
         """
         return Members(self._calls, self._full(path))
 
@@ -651,14 +586,13 @@ class Client(Operations):
         bucket_entries: int = BUCKET_ENTRIES,
         prove: Prove | None = None,
     ) -> WorkQueue:
-        """Return a queue of work, whose entries are claimed by one worker at a time.
+        """Return the queue of work at `path`. Each entry is claimed by one worker at a time.
 
             queue = zk.queue("/jobs")
             await queue.put(b"resize 7")
             async with queue.claim() as claim:
                 await resize(claim.data)
 
-        path: the queue.
         attempts: how often an entry is claimed before it moves to `dead()`.
         bucket_entries: how many entries share a parent.
         prove: which replies prove a claim; None: the setting of `connect`.
@@ -699,15 +633,13 @@ class Client(Operations):
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
     ) -> AbstractAsyncContextManager[Kept]:
-        """Keep a znode while a block runs, and for at most `seconds` after a crash.
+        """Keep a znode with `data` at `path` during a block, and at most `seconds` after a crash.
 
             async with zk.keep("/tasks/7/owner", b"host 7", 60) as kept:
                 await kept.update(b"host 7, half done")
 
         Unlike an ephemeral znode, it stays when the session is lost.
 
-        path: the znode.
-        data: its first data.
         seconds: its time to live; 30 s by default. An existing znode keeps its own.
 
         Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
@@ -817,7 +749,7 @@ async def running(
             if session is not None and loop.session is not None:
                 background.start_soon(janitor.inherit, loop.session, session.timeout)
             if config.follow_members:
-                background.start_soon(follow, calls, loop.follow_members)
+                background.start_soon(follow, calls, loop.servers)
             try:
                 yield Client(calls, background, janitor)
             except BaseException as raised:

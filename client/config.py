@@ -6,9 +6,8 @@
     ClientConfig.from_url("zks://a,b/app?timeout=10s&tls_ca=ca.pem")
     ClientConfig.of("a,b/app?timeout=10s")
 
-An invalid configuration is refused with all its faults at once, each under its key. For that,
-`_collect_faults` stores error in the field, and `raise_faults` collects the errors
-afterwards.
+An invalid configuration is refused with all its faults at once. For that, a converter's ValueError
+is stored in its field, and `_raise_faults` collects these errors after the last field.
 """
 
 import os
@@ -40,6 +39,7 @@ else:
     difflib = LazyModule("difflib")
 
 Record = TypeVar("Record", bound=attrs.AttrsInstance)
+Choice = TypeVar("Choice", bound=str)
 
 
 class ClientConfigError(PicklableError, ValueError):
@@ -57,45 +57,32 @@ class ClientConfigError(PicklableError, ValueError):
         """All faults, each as "key: what is wrong and what to write"."""
 
     def below(self, key: str) -> list[str]:
-        """Return the faults with their table's name before each key.
-
-        key: the table's name.
-        """
+        """Return the faults as those of the table named `key`: "ca: …" becomes "tls.ca: …"."""
         return [key + (fault if fault.startswith("[") else "." + fault) for fault in self.faults]
 
 
-@frozen
-class _Fault:
-    """Takes the place of an invalid value until `raise_faults` runs."""
-
-    error: ValueError
-
-
 def _collect_faults(_cls: type, fields: list[Any]) -> list[Any]:
-    """Make each field's converter return its ValueError as a `_Fault`, instead of raising it."""
+    """Make each field's converter return its ValueError instead of raising it."""
 
     def attempt(read: Callable[[object], object], value: object) -> object:
         try:
             return read(value)
         except ValueError as error:
-            return _Fault(error)
+            return error
 
     return [f.evolve(converter=wraps(f.converter)(partial(attempt, f.converter))) for f in fields]
 
 
-def raise_faults(record: attrs.AttrsInstance) -> None:
-    """Raise ClientConfigError if any field could not be read."""
+def _raise_faults(record: attrs.AttrsInstance) -> None:
     found: list[str] = []
-    for field in attrs.fields(type(record)):
-        value = getattr(record, field.name)
-        if isinstance(value, _Fault):
-            found += faults_of(field.name, value.error)
+    for name, value in attrs.asdict(record, recurse=False).items():
+        if isinstance(value, ValueError):
+            found += _faults_of(name, value)
     if found:
         raise ClientConfigError(found)
 
 
-def faults_of(key: str, error: ValueError) -> list[str]:
-    """Return an error's faults under this key."""
+def _faults_of(key: str, error: ValueError) -> list[str]:
     return error.below(key) if isinstance(error, ClientConfigError) else [f"{key}: {error}"]
 
 
@@ -198,10 +185,7 @@ class Hosts:
         return ",".join(str(Address(*each)) for each in self.addresses) + self.chroot
 
     def user_path(self, full: str) -> str:
-        """Return a server path without the chroot; a path outside the chroot is unchanged.
-
-        full: the path at the servers; "" for none, which stays "".
-        """
+        """Return a server's path without the chroot. "" and paths outside it are unchanged."""
         if full.startswith(f"{self.chroot}/"):
             return full[len(self.chroot) :]
         return "/" if full and full == self.chroot else full
@@ -213,19 +197,14 @@ def is_service(host: str) -> bool:
 
 
 def refuse_odd_path(path: str) -> None:
-    """Raise ValueError for a path that is no text, or that has wrong slashes."""
+    """Raise ValueError for a path that is no text or has wrong slashes. Servers check the rest."""
     if not isinstance(path, str):
         raise ValueError(f"a path must be a text, as '/app', not {path!r}")  # noqa: TRY004
-    if not is_path(path):
+    if path != "/" and (not path.startswith("/") or path.endswith("/") or "//" in path):
         names = [name for name in path.split("/") if name] or ["name"]
         fault = "ends with a slash" if path.endswith("/") else "has two slashes in a row"
         fault = fault if path.startswith("/") else "does not begin with a slash"
         raise ValueError(f"{path!r} is no path: write {'/' + '/'.join(names)!r}; it {fault}")
-
-
-def is_path(path: str) -> bool:
-    """Whether the slashes of a path are right. The servers check the characters."""
-    return path == "/" or (path.startswith("/") and not path.endswith("/") and "//" not in path)
 
 
 def _split_server(word: str) -> tuple[str, str]:
@@ -318,16 +297,12 @@ class Tls:
     """
 
     ca: Path | None = attrs.field(default=None, converter=_path)
-    """File with the certificates to trust, in PEM; None: those the system trusts."""
     certificate: Path | None = attrs.field(default=None, converter=_path)
-    """File with this client's certificate chain; None: no client certificate."""
     key: Path | None = attrs.field(default=None, converter=_path)
-    """File with the certificate's key, not encrypted; None: it is in the file `certificate`."""
     check_hostname: bool = attrs.field(default=True, converter=_truth)
-    """Whether a server's certificate must bear the name under which the server was reached."""
 
     def __attrs_post_init__(self) -> None:
-        raise_faults(self)
+        _raise_faults(self)
         if self.key is not None and self.certificate is None:
             raise ClientConfigError(["certificate: is missing, and the key belongs to one"])
 
@@ -379,8 +354,7 @@ def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
 
 PREFIX: Final = "COORD_"
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
-"""The variables, after PREFIX, that belong to builds, tests, replicas and the commands'
-children."""
+"""These variables belong to builds, tests, replicas, and the programs that commands start."""
 _OF_A_SERVICE: Final = lazy_pattern(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
@@ -390,10 +364,7 @@ _OF_A_SERVICE: Final = lazy_pattern(
 def _settings_in(
     environ: Mapping[str, str], known: Collection[str]
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the settings by name, and a sentence for each unknown variable.
-
-    known: the names of all settings, such as "session_timeout".
-    """
+    """Return the `known` settings by name, and a sentence for each unknown variable."""
     found: dict[str, str] = {}
     unknown: list[str] = []
     for name, text in _ours(environ):
@@ -439,7 +410,6 @@ SECONDS_MAX = 2**31 / 1000
 IN_FLIGHT_MAX = 100_000
 """More requests in flight gain nothing, and cost the client and its server memory."""
 
-Choice = TypeVar("Choice", bound=str)
 
 SCHEMES = {"zk": False, "zookeeper": False, "tcp": False, "zks": True}
 """How a URL may begin, and whether that means TLS."""
@@ -462,13 +432,11 @@ class Auth:
             print(await zk.who_am_i())
 
     scheme: as "digest", or "sasl" to log in by DIGEST-MD5.
-    credential: for both schemes the name, a colon and the password.
+    credential: for both schemes the name, a colon and the password, in UTF-8.
     """
 
     scheme: str
-    """As "digest" or "sasl"."""
     credential: bytes = attrs.field(repr=False, converter=_credential)
-    """For these two schemes: the name, a colon and the password, in UTF-8."""
 
 
 AnyAuth = Auth | tuple[str, str | bytes] | Mapping[str, str] | str
@@ -509,7 +477,7 @@ def _auths(value: Iterable[AnyAuth]) -> tuple[Auth, ...]:
         try:
             auths.append(_read_auth(item))
         except ValueError as error:
-            found += faults_of(f"[{number}]", error)
+            found += _faults_of(f"[{number}]", error)
     if found:
         raise ClientConfigError(found)
     return tuple(auths)
@@ -570,50 +538,38 @@ class ClientConfig:
             ...
 
     hosts: the servers and the chroot; "_service._tcp.name/chroot" for SRV records.
-    session_timeout: the silence after which the servers expire the session; 10 s by default. All
-        times are seconds, or texts such as "500ms".
-    auth: identities, as [("digest", "ann:secret")].
+    session_timeout: the silence after which the session expires; 10 s by default. The servers may
+        change it. All times are seconds, or texts such as "500ms".
+    auth: the identities to send on every connection, as [("digest", "ann:secret")].
     tls: True, or a `Tls`, to encrypt connections.
-    when_away: "wait", or "fail": what a request does while there is no connection.
+    when_away: whether a request without a connection waits ("wait") or raises `Away` ("fail").
+        Watches and locks always wait.
     read_only: whether to use a server without a quorum while no other is found.
-    follow_members: whether servers that join the ensemble are tried, too.
-    in_flight: the limit of requests in flight, up to 100,000; 1000 by default.
-    prove: "sync", or "ping", for coord only: which replies prove that locks are held.
-    close_timeout: the time limit for closing; 1 s by default.
-    connect_timeout: the time limit for the first connection, then `Away`; None: no limit.
+    in_flight: the limit of requests in flight, up to 100,000; further ones wait. The default is
+        1000, at which ZooKeeper stops reading from its clients.
+    prove: which replies prove that locks are held. "sync" is safe with every server. "ping" is safe
+        with coord only, costs less and survives longer silences.
+    close_timeout: the time limit for cleanups, requests in flight and closing the session, all
+        together; 1 s by default. If it passes, the session is left to expire.
+    connect_timeout: the time limit for the first connection; None: no limit. Then `connect` raises
+        `Away`, with the reason for each server.
+    follow_members: whether to also try servers that join the ensemble, at their client addresses.
     """
 
     hosts: Hosts = attrs.field(converter=_hosts)
-    """The servers and the chroot: "host:port,host:port/chroot"."""
     session_timeout: float = attrs.field(default=10.0, converter=_seconds)
-    """The session timeout to ask for, in seconds or as "10s", "500ms". The servers may change
-    it."""
     auth: tuple[Auth, ...] = attrs.field(default=(), converter=_auths)
-    """The identities that the client sends on every connection."""
     tls: Tls | None = attrs.field(default=None, converter=_tls)
-    """How to encrypt connections; None or false: not at all; true: as `Tls()` does."""
     when_away: WhenAway = attrs.field(default="wait", converter=_when_away)
-    """Whether a request without a connection waits or raises `Away`. Watches and locks always
-    wait."""
     read_only: bool = attrs.field(default=False, converter=_truth)
-    """Whether to use a server without a quorum while no other is found."""
     in_flight: int = attrs.field(default=1000, converter=_count)
-    """The limit of requests in flight, 1 to 100,000; further ones wait. ZooKeeper stops reading
-    from its clients at 1000."""
     prove: Prove = attrs.field(default="sync", converter=_prove)
-    """Which replies prove that locks are held. "sync" is safe with every server. "ping" is safe
-    with coord only, costs less and survives longer silences."""
     close_timeout: float = attrs.field(default=1.0, converter=_seconds)
-    """The time limit in seconds for the whole close: cleanups such as opening a barrier, requests
-    in flight, and closing the session. If it passes, the session is left to expire."""
     connect_timeout: float | None = attrs.field(default=None, converter=_seconds_or_none)
-    """The time limit in seconds for the first connection; None: no limit. Then `connect` raises
-    `Away`, with the reason for each server."""
     follow_members: bool = attrs.field(default=False, converter=_truth)
-    """Whether to also try servers that join the ensemble, at their configured client addresses."""
 
     def __attrs_post_init__(self) -> None:
-        raise_faults(self)
+        _raise_faults(self)
 
     def __getstate__(self) -> dict[str, Any]:
         return attrs.asdict(self, recurse=False)
@@ -638,12 +594,10 @@ class ClientConfig:
 
     @classmethod
     def from_toml(cls, path: str | Path) -> "ClientConfig":
-        """Read a TOML file whose keys are the fields here; `tls` is a table, `auth` an array.
+        """Read the TOML file at `path`. Its keys are the fields; `tls` is a table, `auth` an array.
 
-            async with connect(ClientConfig.from_toml("client.toml"), session_timeout=6) as zk:
-                ...
-
-        path: the file.
+        async with connect(ClientConfig.from_toml("client.toml"), session_timeout=6) as zk:
+            ...
         """
         try:
             raw = read_toml(Path(path))
@@ -653,7 +607,7 @@ class ClientConfig:
 
     @classmethod
     def from_env(cls, environ: Mapping[str, str] | None = None) -> "ClientConfig":
-        """Read COORD_HOSTS and the rest from an environment; None: from the process's own.
+        """Read COORD_HOSTS and the other variables from `environ`; None: from the process's own.
 
             environ = {"COORD_HOSTS": "a:2181,b:2181/app", "COORD_SESSION_TIMEOUT": "6s"}
             assert ClientConfig.from_env(environ).session_timeout == 6
@@ -661,8 +615,6 @@ class ClientConfig:
         COORD_AUTH is "scheme:credential". COORD_TLS=true or any COORD_TLS_ variable turns TLS on.
         Settings after a "?" in COORD_HOSTS override the other variables. An unknown COORD_ variable
         is logged as a warning, unless it belongs to a Kubernetes service named "coord".
-
-        environ: names and values.
         """
         names = [field.name for field in attrs.fields(cls)]
         names += [f"tls_{field.name}" for field in attrs.fields(Tls)]
@@ -685,13 +637,12 @@ class ClientConfig:
 
     @classmethod
     def from_url(cls, url: str) -> "ClientConfig":
-        """Read "zk://host:port,host:port/chroot?timeout=10s&when_away=fail"; zks: with TLS.
+        """Read the servers, the chroot and the settings from `url`.
 
             config = ClientConfig.from_url("zk://a:2181,b:2181/app?timeout=6s&when_away=fail")
 
         The keys are those of the environment in lower case, and `timeout` for `session_timeout`.
-
-        url: with `zks:` encrypted; with `zk:`, or without a scheme, as its settings say.
+        The scheme `zks:` turns TLS on; with `zk:`, or without a scheme, the settings decide.
         """
         return _of_texts(_texts_of_url(url), str)
 

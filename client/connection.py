@@ -51,9 +51,6 @@ from coord.wire.requests import (
     SyncRequest,
 )
 
-# One request: sent, then answered or lost with its connection.
-
-
 Decode = Callable[[bytes], Any]
 """Decodes the body of a reply; raises ValueError if it is malformed."""
 
@@ -143,6 +140,11 @@ class Pending:
     def is_lost(self) -> bool:
         """Whether the connection broke after it was sent and before the reply came."""
         return isinstance(self._outcome, ReplyLost)
+
+    @property
+    def loss(self) -> ReplyLost | None:
+        """The error of a request whose reply was lost."""
+        return self._outcome if isinstance(self._outcome, ReplyLost) else None
 
     @property
     def is_unsent(self) -> bool:
@@ -240,7 +242,6 @@ ORDERED = frozenset(
 """The requests that pass through the leader. Their replies prove that the session lived there."""
 
 _PROVING = ORDERED | {OpCode.PING}
-
 _REFUSALS = (SessionExpired.code, SessionMoved.code)
 
 DECIDED = frozenset(
@@ -261,14 +262,6 @@ FAILURES = (
 
 class ConnectionBroken(Exception):  # noqa: N818  (named after what happened)
     """The connection is unusable."""
-
-
-def _raise_for_argument(request: object) -> None:
-    """Raise an EncodeError that names the invalid argument, if it can be found."""
-    try:
-        refuse_odd_request(request)
-    except ValueError as error:
-        raise EncodeError(*error.args) from None
 
 
 class SessionConnection:
@@ -315,17 +308,22 @@ class SessionConnection:
         self.refused = ""
         """Why the server refused an identity; it then closes the connection."""
 
-    async def greet(self, request: ConnectRequest) -> ConnectResponse:
-        """Do the handshake, and return the server's response."""
+    async def greet(
+        self, session: Session | None, config: ClientConfig, *, read_only: bool = False
+    ) -> ConnectResponse:
+        """Ask to resume a session, or for a new one; return the server's response."""
+        session_id, password = (0, bytes(16)) if session is None else (session.id, session.password)
+        timeout_ms = round(config.session_timeout * 1000)
+        request = ConnectRequest(0, self.zxid, timeout_ms, session_id, password, read_only)
         ended = "the server closed the connection instead of greeting"
-        if request.last_zxid_seen:  # a server refuses a client that is ahead of it
+        if self.zxid:  # a server refuses a client that is ahead of it
             ended += (
                 ": it may lack what this client has seen; where its ensemble is a new one,"
                 " start this program anew"
             )
         response = await self._exchange_first(self._wire.connect_frame(request), ended)
         assert isinstance(response, ConnectResponse)
-        if not request.session_id:  # a new session, perhaps with another ensemble's zxids
+        if not session_id:  # a new session, perhaps with another ensemble's zxids
             self.zxid = self._last_ordered_zxid = 0
         return response
 
@@ -400,12 +398,6 @@ class SessionConnection:
         """Whether it has requests that are not answered."""
         return bool(self._pending)
 
-    @property
-    def is_needed(self) -> bool:
-        """Whether the session must stay open: it is exported, or has an unreleased hold."""
-        session = self.session
-        return session is not None and (session.is_exported or bool(session.holds))
-
     def unanswered(self) -> Iterator[PendingRequest]:
         """Yield the requests that wait for replies, except pings."""
         now = self._clock()
@@ -421,7 +413,10 @@ class SessionConnection:
         try:
             frame = self._wire.encode_request(xid, pending.opcode, pending.request)
         except EncodeError:
-            _raise_for_argument(pending.request)
+            try:
+                refuse_odd_request(pending.request)  # its error names the argument
+            except ValueError as error:
+                raise EncodeError(*error.args) from None
             raise
         self._xid = xid
         pending.size = len(frame)
@@ -529,13 +524,9 @@ class SessionConnection:
         return (self._xid - len(self._pending)) % XID_MAX + 1
 
     def _prove(self, pending: Pending, error: int) -> None:
-        if self.session is None:
-            return
-        if pending.opcode == OpCode.PING:
-            if not error:
-                self.session.proofs.add(pending.sent_at, ordered=False)
-        elif error in DECIDED:
-            self.session.proofs.add(pending.sent_at, ordered=True)
+        is_ordered = pending.opcode != OpCode.PING
+        if self.session is not None and (error in DECIDED if is_ordered else not error):
+            self.session.proofs.add(pending.sent_at, ordered=is_ordered)
 
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
         """Drop the connection: the session has expired or moved, and the request did not run.
@@ -634,7 +625,7 @@ async def attach(
     if session is not None and session.ended is not None:
         session = None
     sent_at = clock()
-    response = await connection.greet(_request(connection, session, config))
+    response = await connection.greet(session, config)
     gives = response.timeout_ms > 0
     if session is None:
         if not gives:
@@ -666,27 +657,10 @@ async def attach_read_only(
     Raises ConnectionBroken if the server is not read-only, and so could give a real session.
     """
     sent_at = clock()
-    response = await connection.greet(_request(connection, None, config, read_only=True))
+    response = await connection.greet(None, config, read_only=True)
     if response.timeout_ms <= 0 or not response.read_only:
         raise ConnectionBroken("the server is not read-only")
     return _session(response, sent_at)
-
-
-def _request(
-    connection: SessionConnection,
-    session: Session | None,
-    config: ClientConfig,
-    *,
-    read_only: bool = False,
-) -> ConnectRequest:
-    return ConnectRequest(
-        protocol_version=0,
-        last_zxid_seen=connection.zxid,
-        timeout_ms=round(config.session_timeout * 1000),
-        session_id=0 if session is None else session.id,
-        password=bytes(16) if session is None else session.password,
-        read_only=read_only,
-    )
 
 
 def _session(response: ConnectResponse, sent_at: float) -> Session:

@@ -1,17 +1,17 @@
 """Follows the ensemble's members in /zookeeper/config."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed
 from coord.client.logs import LibraryLog
+from coord.client.operations import CONFIG
+from coord.client.servers import ServerList
 from coord.client.watches import Watch
 from coord.lazy import lazy_pattern
 from coord.wire.address import Address
 from coord.wire.errors import ZooKeeperError
-
-CONFIG = "/zookeeper/config"
 
 SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
 """Captures a member's peer host, its client host if given, and its client port."""
@@ -26,12 +26,12 @@ def members(text: str) -> Iterator[Address]:
         yield Address.parse(f"{own}:{port}") if address.is_wildcard else address
 
 
-async def follow(calls: Calls, take: Callable[[list[tuple[str, int]]], None]) -> None:
-    """Pass the members to `take`, now and after each change, until the client closes."""
+async def follow(calls: Calls, servers: ServerList) -> None:
+    """Add the members to `servers`, now and after each change, until the client closes."""
     try:
         async for znode in Watch(calls, CONFIG):
             if znode is not None:
-                take([(each.host, each.port) for each in members(znode.data.decode())])
+                servers.follow([(each.host, each.port) for each in members(znode.data.decode())])
     except ClientClosed:
         return
     except (ZooKeeperError, ValueError) as error:

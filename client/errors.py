@@ -48,6 +48,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from coord.client.session import Session
+from coord.client.znodes import parent_of
 from coord.wire.errors import (
     AuthFailed,
     BadArguments,
@@ -265,10 +266,7 @@ _SCHEMES: Final = ("digest", "ip", "sasl", "x509")
 
 
 def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperError:
-    """Return a request's error, with a reason or a hint if the client can tell one.
-
-    own: takes the chroot off a path.
-    """
+    """Return a request's error, with a reason or a hint if there is one. `own` drops the chroot."""
     full = getattr(request, "path", None)
     if full is None:
         return error_for(code)
@@ -277,7 +275,7 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     if code in (BadArguments.code, NoNode.code):
         error.reason = fault_of_path(full)
     makes = isinstance(request, CreateRequest | CreateTtlRequest)
-    needed = (path.rpartition("/")[0] or "/") if makes else path
+    needed = parent_of(path) if makes else path
     if code == NoNode.code and needed == "/" and path != full:
         chroot = full if path == "/" else full.removesuffix(path)
         error.add_note(f"the chroot {chroot} is not there; create -p makes it (makepath=True)")

@@ -8,19 +8,16 @@ that came and went within the gap shows only as a change of its parent.
 
 from collections import deque
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from typing import NamedTuple
 
 from coord.client.calls import Calls
-from coord.client.errors import ReplyLost
-from coord.client.feed import Feed
+from coord.client.feed import Feed, add_watch
 from coord.client.watch_registry import Change, EventQueue
 from coord.client.watches import Iteration
 from coord.client.znodes import Stat, parent_of
 from coord.frozen import frozen
 from coord.wire.connection import Reply
-from coord.wire.numbers import AddWatchMode, EventType, OpCode
-from coord.wire.requests import AddWatchRequest
+from coord.wire.numbers import EventType
 
 
 @frozen
@@ -60,11 +57,10 @@ class Resynced:
 class Events(Iteration[Event | Resynced]):
     """Each event of a znode, or of it and all below it, in order. Begins with `Resynced`."""
 
-    def __init__(self, calls: Calls, path: str, chroot: str, *, recursive: bool) -> None:
+    def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         self._stream = EventQueue(path, recursive=recursive)
         calls.listen(self._stream)
         super().__init__(calls, path)
-        self._chroot = chroot
         self._has_begun = False
 
     async def _next(self) -> Event | Resynced:
@@ -72,21 +68,13 @@ class Events(Iteration[Event | Resynced]):
             if self._stream.standing:
                 await self._stream.wait()
             else:
-                await self._stand()
+                await add_watch(self._calls, self._stream)
         change = self._stream.take()
         if change is not None:
-            return Event(change.kind, change.path[len(self._chroot) :] or "/", change.zxid)
+            return Event(change.kind, self._calls.user_path(change.path), change.zxid)
         resynced = Resynced(gap=self._has_begun)
         self._has_begun = True
         return resynced
-
-    async def _stand(self) -> None:
-        mode = (
-            AddWatchMode.PERSISTENT_RECURSIVE if self._stream.recursive else AddWatchMode.PERSISTENT
-        )
-        request = AddWatchRequest(self._stream.path, mode)
-        with self._calls.watches.asking(self._stream) as then, suppress(ReplyLost):
-            await self._calls.loop.call(OpCode.ADD_WATCH, request, then=then)
 
     def _leave(self) -> None:
         self._calls.watches.leave(self._stream)
@@ -116,14 +104,11 @@ class QueueingFeed(Feed):
 
 
 class Known(NamedTuple):
-    """What the consumer of events knows of a znode; -1 where an event came without its zxid."""
+    """The zxids of a znode's Stat, as the consumer knows them; -1 if an event had no zxid."""
 
     czxid: int
-    """zxid of its creation."""
     mzxid: int
-    """zxid of the last change of its data."""
     pzxid: int
-    """zxid of the last creation or deletion of a child."""
 
     @classmethod
     def of(cls, stat: Stat) -> "Known":
@@ -138,12 +123,10 @@ class FilledEvents(Iteration[Event | Resynced]):
     taken all, the mirror supplies the zxids that the events lacked.
     """
 
-    def __init__(self, calls: Calls, path: str, chroot: str, *, recursive: bool) -> None:
+    def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         self._feed = QueueingFeed(calls, path, recursive=recursive)
         super().__init__(calls, path)
-        self._own = path[len(chroot) :] or "/"
-        self._chroot = chroot
-        self._recursive = recursive
+        self._own = calls.user_path(path)
         self._shown: dict[str, Known] | None = None
         self._found: deque[Event | Resynced] = deque()
         self._is_behind = False
@@ -167,7 +150,7 @@ class FilledEvents(Iteration[Event | Resynced]):
         return self._found.popleft()
 
     def _show(self, change: Change) -> Event:
-        event = Event(change.kind, change.path[len(self._chroot) :] or "/", change.zxid)
+        event = Event(change.kind, self._calls.user_path(change.path), change.zxid)
         path, zxid = event.path, event.zxid
         assert self._shown is not None, "there is a gap at the start"
         known = self._shown.get(path, Known(-1, -1, -1))
@@ -194,7 +177,7 @@ class FilledEvents(Iteration[Event | Resynced]):
         after = {self._path_of(below): Known.of(znode.stat) for below, znode in znodes.items()}
         self._found.append(Resynced(gap=self._shown is not None))
         if self._shown is not None:
-            self._found.extend(differences(self._shown, after, recursive=self._recursive))
+            self._found.extend(differences(self._shown, after, recursive=feed.recursive))
         self._shown = after
         feed.changed.clear()
 

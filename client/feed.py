@@ -6,6 +6,7 @@ because the mirror needs each znode once, however often it has changed.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -16,7 +17,7 @@ from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
 from coord.client.mirror import Mirror, Need, ZnodeRead
 from coord.client.watch_registry import Change, EventListener
-from coord.client.znodes import Stat, Tree, Znode
+from coord.client.znodes import Stat, Znode
 from coord.wire.connection import Reply
 from coord.wire.errors import (
     NoAuth,
@@ -58,6 +59,13 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
 _LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
+async def add_watch(calls: Calls, listener: EventListener) -> None:
+    """Ask once for a listener's persistent watch. Its `standing` tells whether that worked."""
+    mode = AddWatchMode.PERSISTENT_RECURSIVE if listener.recursive else AddWatchMode.PERSISTENT
+    with suppress(ReplyLost), calls.watches.asking(listener) as then:
+        await calls.loop.call(OpCode.ADD_WATCH, AddWatchRequest(listener.path, mode), then=then)
+
+
 class Feed(EventListener):
     """A mirror and its watch."""
 
@@ -86,10 +94,6 @@ class Feed(EventListener):
         if self.standing and self.mirror.is_current:
             return max(self.mirror.zxid, self._calls.loop.zxid)
         return self.mirror.zxid
-
-    def tree(self) -> Tree:
-        """Return the published state."""
-        return self.mirror.tree()
 
     async def advance(self, seen: int) -> None:
         """Return once a state other than number `seen` is published."""
@@ -153,13 +157,8 @@ class Feed(EventListener):
             await self._calls.loop.room()
             self._stand_alone()
             return
-        mode = AddWatchMode.PERSISTENT_RECURSIVE if self.recursive else AddWatchMode.PERSISTENT
-        request = AddWatchRequest(self.path, mode)
         try:
-            with self._calls.watches.asking(self) as then:
-                await self._calls.loop.call(OpCode.ADD_WATCH, request, then=then)
-        except ReplyLost:
-            return
+            await add_watch(self._calls, self)
         except Unimplemented:
             if not self.takes_pieces:
                 raise

@@ -1,25 +1,4 @@
-"""Instruments observe a client, for logs, traces and metrics.
-
-    class Slow(Instrument):
-        def reply(self, call: Call, error: int | None, seconds: float) -> None:
-            if seconds > 1:
-                print(f"{call.opcode.name} {call.path} took {seconds:.1f} s")
-
-    async with connect("host:2181", instruments=[Slow()]) as zk: ...
-
-The client calls the methods inline, so they must be quick and cannot wait. An instrument that
-raises is logged and not called again. A client without instruments pays nothing.
-
-`CountingInstrument` serves programs without a metrics library:
-
-    counting = CountingInstrument()
-    async with connect("host:2181", instruments=[counting]) as zk:
-        await zk.exists("/jobs")
-        print(counting.counts().requests["exists"].mean_seconds)
-
-Names are in lower case, as in traces. Nothing is counted by path, so the keys stay few. A key is
-missing until its first event: `counts.requests.get("exists", Timing())`.
-"""
+"""Instruments observe a client, for logs, traces and metrics."""
 
 import enum
 import logging
@@ -97,81 +76,64 @@ class Call:
 class Instrument:
     """Observes a client. Override the methods that you need; by default they do nothing.
 
-    class Slow(Instrument):
-        def reply(self, call: Call, error: int | None, seconds: float) -> None:
-            if seconds > 1:
-                print(f"{call.opcode.name} {call.path} took {seconds:.1f} s")
+        class Slow(Instrument):
+            def reply(self, call: Call, error: int | None, seconds: float) -> None:
+                if seconds > 1:
+                    print(f"{call.opcode.name} {call.path} took {seconds:.1f} s")
 
-    async with connect("host:2181", instruments=[Slow()]) as zk:
-        ...
+        async with connect("host:2181", instruments=[Slow()]) as zk:
+            ...
+
+    The client calls the methods inline, so they must be quick and cannot wait. An instrument that
+    raises is logged and not called again. A client without instruments pays nothing.
     """
 
     def request(self, call: Call) -> None:
-        """Observe a request, in the calling task, before the request is sent.
+        """Observe a `call`, in the calling task, before its request is sent.
 
-            def request(self, call: Call) -> None:
-                self.span[call] = tracer.start(call.opcode.name)
-
-        call: what is asked for.
+        def request(self, call: Call) -> None:
+            self.span[call] = tracer.start(call.opcode.name)
         """
 
     def reply(self, call: Call, error: int | None, seconds: float) -> None:
-        """Observe the outcome: 0, an error code, or None if the caller has given up.
+        """Observe the outcome of a `call`, `seconds` after `request`.
 
-        ConnectionLoss.code means that the reply was lost. `seconds` counts from `request` on.
-
-        call: as `request` was told.
+        error: 0 or an error code; ConnectionLoss.code for a lost reply; None if the caller gave up.
         """
 
     def watch(self, kind: EventType, path: str) -> None:
-        """Observe a watch event. The path includes the chroot.
+        """Observe a watch event of this `kind`. The `path` includes the chroot.
 
-            def watch(self, kind: EventType, path: str) -> None:
-                events.count(kind.name)
-
-        kind: what has happened to it.
-        path: the znode.
+        def watch(self, kind: EventType, path: str) -> None:
+            events.count(kind.name)
         """
 
     def state(self, state: State) -> None:
-        """Observe a change of the client's state.
+        """Observe that the client has entered a new state.
 
-            def state(self, state: State) -> None:
-                connected.set(state is State.CONNECTED)
-
-        state: the present one.
+        def state(self, state: State) -> None:
+            connected.set(state is State.CONNECTED)
         """
 
     def lock_waited(self, path: str, token: int, seconds: float) -> None:
-        """Observe that a hold was acquired. The path is as the caller gave it.
+        """Observe a new hold: its path as given, its fencing token, and the seconds of waiting.
 
-            def lock_waited(self, path: str, token: int, seconds: float) -> None:
-                waits.record(seconds, path)
-
-        token: the fencing token.
-        seconds: how long it was waited for.
+        def lock_waited(self, path: str, token: int, seconds: float) -> None:
+            waits.record(seconds, path)
         """
 
     def lock_held(self, path: str, token: int, seconds: float) -> None:
-        """Observe that a hold was released.
+        """Observe a released hold: its path, its fencing token, and the seconds that it lasted.
 
-            def lock_held(self, path: str, token: int, seconds: float) -> None:
-                holds.record(seconds, path)
-
-        path: the znode.
-        token: the fencing token.
-        seconds: how long it was held.
+        def lock_held(self, path: str, token: int, seconds: float) -> None:
+            holds.record(seconds, path)
         """
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:
-        """Observe that a hold was lost.
+        """Observe a lost hold: its path, its fencing token, and the reason in words.
 
-            def lock_lost(self, path: str, token: int, reason: str) -> None:
-                alert(f"{path} (token {token}): {reason}")
-
-        path: the znode.
-        token: the fencing token.
-        reason: what ended it, in words.
+        def lock_lost(self, path: str, token: int, reason: str) -> None:
+            alert(f"{path} (token {token}): {reason}")
         """
 
 
@@ -276,23 +238,21 @@ class Timing:
 class Counts:
     """An immutable copy of a `CountingInstrument`'s figures.
 
-    counting = CountingInstrument()
-    async with connect("host:2181", instruments=[counting]) as zk:
-        await zk.get("/a")
-    counts = counting.counts()
-    print(counts.requests["get_data"].mean_seconds, counts.errors.get("get_data", 0))
-    print(counts.given_up, counts.under_way, counts.events, counts.states)
-    print(counts.lock_waits, counts.lock_holds, counts.lock_losses)
+        counting = CountingInstrument()
+        async with connect("host:2181", instruments=[counting]) as zk:
+            await zk.get("/a")
+        print(counting.counts().requests.get("exists", Timing()).count)
+
+    The keys are in lower case, as in traces. A key is missing until its first event. Nothing is
+    counted by path, so the keys stay few.
     """
 
     requests: Mapping[str, Timing]
-    """By operation, such as "get_data": the requests that were answered or lost, and their
-    durations."""
+    """By operation, such as "get_data": the durations of answered and lost requests."""
     errors: Mapping[str, int]
     """By operation: how many of these met an error, or were lost."""
     given_up: int
-    """Requests that were cancelled before their outcome, or could not be sent. No other figure
-    counts them."""
+    """Requests that were cancelled or could not be sent. No other figure counts them."""
     under_way: int
     """Requests that wait for their outcome now, or for a connection."""
     events: Mapping[str, int]
@@ -312,8 +272,9 @@ class CountingInstrument(Instrument):
 
     counting = CountingInstrument()
     async with connect("host:2181", instruments=[counting]) as zk:
-        async with zk.lock("/locks/nightly"):
-            print(counting.counts().lock_waits.mean_seconds)
+        await zk.exists("/jobs")
+    print(counting.counts().requests["exists"].mean_seconds)
+    print(json.dumps(attrs.asdict(counting.counts())))
     """
 
     def __init__(self) -> None:
@@ -328,13 +289,7 @@ class CountingInstrument(Instrument):
         self._lock_losses = 0
 
     def counts(self) -> Counts:
-        """Return the figures as they are now; also from another thread.
-
-        counting = CountingInstrument()
-        async with connect("host:2181", instruments=[counting]) as zk:
-            await zk.get("/a")
-        print(json.dumps(attrs.asdict(counting.counts())))
-        """
+        """Return the figures as they are now; also from another thread."""
         return Counts(
             requests=self._requests.copy(),
             errors=dict(self._errors),

@@ -12,32 +12,27 @@ does not care passes `idempotent`: then the wanted state is enough.
 An ephemeral znode records its session, but not the task. `Session.doubts` counts the requests of a
 session that may have created it, so two tasks are never both told that they did. A create that was
 answered before the other's loss has an older zxid; later ones are counted.
-
-Each function returns None if the write certainly did not run and is to be sent again.
 """
 
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
-from functools import partial
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 from coord.client.calls import Calls
 from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
 from coord.client.session import Session
 from coord.client.znodes import Stat, parent_of
-from coord.wire.errors import (
-    BadVersion,
-    NoAuth,
-    NodeExists,
-    NoNode,
-    SessionExpired,
-    ZooKeeperError,
-)
+from coord.frozen import frozen
+from coord.wire.errors import BadVersion, NodeExists, SessionExpired, ZooKeeperError
+
+
+class _Undecided(Exception):  # noqa: N818  (it says what happened)
+    """The reads do not tell whether the write ran."""
 
 
 @contextmanager
 def unless_away(operation: str, path: str, lost: ReplyLost) -> Iterator[None]:
-    """Raise OutcomeUnknown if the reads in this block fail.
+    """Raise OutcomeUnknown if the reads in this block fail, or do not decide the write.
 
     A refused read, as from a read-only server, says nothing about the write. Errors that do decide
     the write pass through.
@@ -46,44 +41,144 @@ def unless_away(operation: str, path: str, lost: ReplyLost) -> Iterator[None]:
         yield
     except (NodeExists, BadVersion, SessionExpired, OutcomeUnknown):
         raise
-    except (ClientClosed, ZooKeeperError):
+    except (_Undecided, ClientClosed, ZooKeeperError):
         raise OutcomeUnknown(operation, path) from lost
 
 
-async def created(
-    calls: Calls,
-    path: str,
-    data: bytes,
-    lost: ReplyLost,
-    *,
-    owner: Session | None,
-    idempotent: bool,
-) -> tuple[str, Stat] | None:
-    """Decide a create with a fixed name; `owner` is the session of an ephemeral znode."""
-    calls = calls.plain
-    unknown = partial(OutcomeUnknown, "create", calls.user_path(path))
-    await calls.sync(owner)
-    with _doubting(owner, path):
-        try:
-            found, stat = await calls.get(path, session=owner)
-        except NoAuth:
-            raise unknown() from lost
-        except NoNode:
-            parent = await calls.exists(parent_of(path), session=owner)
-            if idempotent or (parent is not None and parent.pzxid <= lost.zxid):
+@frozen
+class LostWrite:
+    """A write whose reply was lost. The method that is named after the write decides it.
+
+    It returns the write's result, raises its error, or raises OutcomeUnknown. None or False means
+    that the write is to be sent again.
+    """
+
+    _calls: Calls
+    _path: str
+    _lost: ReplyLost
+    _idempotent: bool = False
+    _owner: Session | None = None
+    """The session of an ephemeral znode."""
+
+    @asynccontextmanager
+    async def _reads(self, operation: str) -> AsyncIterator[Calls]:
+        calls = self._calls.plain
+        with unless_away(operation, calls.user_path(self._path), self._lost):
+            await calls.sync(self._owner)
+            yield calls
+
+    def _is_old(self, zxid: int) -> bool:
+        """Whether a change came before the write."""
+        return zxid <= self._lost.zxid
+
+    async def create(self, data: bytes, *, sequence: bool, marked: bool) -> tuple[str, Stat] | None:
+        """Decide a create."""
+        async with self._reads("create") as calls:
+            if marked:
+                return await self._find_marked(calls)
+            if not sequence:
+                with _doubting(self._owner, self._path):
+                    return await self._find_named(calls, data)
+            if not await self._has_old_parent(calls):  # the name is unknown
+                raise _Undecided
+            return None
+
+    async def _has_old_parent(self, calls: Calls) -> bool:
+        """Whether the parent has gained and lost no child since before the write."""
+        parent = await calls.exists(parent_of(self._path), session=self._owner)
+        return parent is not None and self._is_old(parent.pzxid)
+
+    async def _find_named(self, calls: Calls, data: bytes) -> tuple[str, Stat] | None:
+        path, owner = self._path, self._owner
+        if (znode := await calls.find(path, session=owner)) is None:
+            if await self._has_old_parent(calls) or self._idempotent:
                 return None
-            raise unknown() from lost
-        if stat.czxid <= lost.zxid:
-            raise NodeExists(calls.user_path(path)) from lost
-        if owner is not None and stat.ephemeral_owner == owner.id and found == data:
-            if idempotent or owner.doubts[path] <= 1:
+            raise _Undecided
+        found, stat = znode
+        if not self._is_old(stat.czxid):
+            is_as_wanted = found == data and (owner is None or stat.ephemeral_owner == owner.id)
+            is_only_ours = owner is not None and owner.doubts[path] <= 1
+            if is_as_wanted and (self._idempotent or is_only_ours):
                 return path, stat
-            raise unknown() from lost  # it may be that of another task
-        if not idempotent:
-            raise unknown() from lost
-        if owner is None and found == data:
-            return path, stat
-        raise NodeExists(calls.user_path(path)) from lost
+            if not self._idempotent:
+                raise _Undecided
+        raise NodeExists(calls.user_path(path)) from self._lost
+
+    async def _find_marked(self, calls: Calls) -> tuple[str, Stat] | None:
+        """A missing znode may have been deleted already, so only an unchanged parent decides."""
+        parent, _, name = self._path.rpartition("/")
+        names, about = await calls.children(parent or "/", session=self._owner)
+        for path in (f"{parent}/{each}" for each in names if each.startswith(name)):
+            if (stat := await calls.exists(path, session=self._owner)) is not None:
+                return path, stat
+        if self._idempotent or self._is_old(about.pzxid):
+            return None
+        raise _Undecided
+
+    async def put(self, data: bytes) -> Stat | None:
+        """Decide a put, which is a create or a set."""
+        async with self._reads("put") as calls:
+            if (znode := await calls.find(self._path)) is None:
+                if self._idempotent or await self._was_never_there(calls):
+                    return None
+                raise _Undecided
+            if self._is_old(znode.stat.mzxid):
+                return None
+            if znode.data == data:
+                return znode.stat
+            if self._idempotent:
+                return None
+            raise _Undecided
+
+    async def _was_never_there(self, calls: Calls) -> bool:
+        """Whether the nearest existing ancestor proves that a missing znode was never created."""
+        path = self._path
+        while (parent := await calls.exists(path := parent_of(path))) is None:
+            if path == "/":  # even the root is missing: the server lacks the chroot
+                return False
+        return self._is_old(parent.pzxid)
+
+    async def set(self, data: bytes, version: int) -> Stat | None:
+        """Decide a set."""
+        async with self._reads("set") as calls:
+            if (znode := await calls.find(self._path)) is None:
+                if self._idempotent:
+                    return None
+                raise _Undecided
+            found, stat = znode
+            if self._is_old(stat.mzxid):
+                return None
+            is_as_wanted = found == data and version in (-1, stat.version - 1)
+            if is_as_wanted and (self._idempotent or version == -1):
+                return stat
+            if version == -1 and self._idempotent:
+                return None
+            if version != -1 and self._is_old(stat.czxid):
+                # The znode has been there all the time, so its versions tell what happened to it.
+                if stat.version <= version:
+                    return None
+                if stat.version == version + 1 and found != data:
+                    raise BadVersion(calls.user_path(self._path)) from self._lost
+            raise _Undecided
+
+    async def set_acls(self, version: int) -> None:
+        """Decide an ACL change. An ACL has no zxid, and its version restarts in a new znode."""
+        async with self._reads("set_acls") as calls:
+            stat = await calls.exists(self._path)
+            if version == -1 or stat is None:
+                raise _Undecided
+            if not self._is_old(stat.czxid) or stat.aversion > version:
+                raise _Undecided
+
+    async def delete(self, version: int) -> bool:
+        """Decide a delete; return whether it is done."""
+        async with self._reads("delete") as calls:
+            if (stat := await calls.exists(self._path)) is None:
+                if self._idempotent:
+                    return True
+            elif self._is_old(stat.czxid) or (self._idempotent and version == -1):
+                return False
+            raise _Undecided
 
 
 @contextmanager
@@ -99,140 +194,3 @@ def _doubting(owner: Session | None, path: str) -> Iterator[None]:
     finally:
         if owner is not None and is_known:
             owner.doubts -= Counter([path])
-
-
-async def created_sequential(
-    calls: Calls,
-    path: str,
-    _data: bytes,
-    lost: ReplyLost,
-    *,
-    owner: Session | None,
-    idempotent: bool,  # noqa: ARG001  (no other's znode has an equal effect)
-) -> tuple[str, Stat] | None:
-    """Decide a sequential create. Its name is unknown, so only the parent can tell."""
-    calls = calls.plain
-    await calls.sync(owner)
-    parent = await calls.exists(parent_of(path), session=owner)
-    if parent is None or parent.pzxid > lost.zxid:
-        raise OutcomeUnknown("create", calls.user_path(path)) from lost
-    return None
-
-
-async def created_marked(
-    calls: Calls,
-    path: str,
-    _data: bytes,
-    lost: ReplyLost,
-    *,
-    owner: Session | None,
-    idempotent: bool,
-) -> tuple[str, Stat] | None:
-    """Decide a create whose name has a unique marker.
-
-    A missing znode may have been deleted already, as by a queue's worker. Only an unchanged parent
-    proves that the create did not run.
-    """
-    calls = calls.plain
-    unknown = partial(OutcomeUnknown, "create", calls.user_path(path))
-    parent, _, name = path.rpartition("/")
-    await calls.sync(owner)
-    try:
-        names, about = await calls.children(parent or "/", session=owner)
-    except NoNode:
-        raise unknown() from lost
-    for each in names:
-        if each.startswith(name):
-            stat = await calls.exists(f"{parent}/{each}", session=owner)
-            if stat is not None:
-                return f"{parent}/{each}", stat
-    if idempotent or about.pzxid <= lost.zxid:
-        return None
-    raise unknown() from lost
-
-
-async def put(
-    calls: Calls, path: str, data: bytes, lost: ReplyLost, *, idempotent: bool
-) -> Stat | None:
-    """Decide a put, which is a create or a set."""
-    calls = calls.plain
-    await calls.sync()
-    try:
-        found, stat = await calls.get(path)
-    except NoNode:
-        if idempotent or await _was_never_there(calls, path, lost):
-            return None
-        raise OutcomeUnknown("put", calls.user_path(path)) from lost
-    if stat.mzxid > lost.zxid and found == data:
-        return stat
-    if idempotent or stat.mzxid <= lost.zxid:
-        return None
-    raise OutcomeUnknown("put", calls.user_path(path)) from lost
-
-
-async def _was_never_there(calls: Calls, path: str, lost: ReplyLost) -> bool:
-    """Whether the nearest existing ancestor proves that a missing znode was never created."""
-    while (parent := await calls.exists(path := parent_of(path))) is None:
-        if path == "/":  # even the root is missing: the server lacks the chroot
-            return False
-    return parent.pzxid <= lost.zxid
-
-
-async def replaced(
-    calls: Calls, path: str, data: bytes, version: int, lost: ReplyLost, *, idempotent: bool
-) -> Stat | None:
-    """Decide a set."""
-    calls = calls.plain
-    unknown = partial(OutcomeUnknown, "set", calls.user_path(path))
-    await calls.sync()
-    try:
-        found, stat = await calls.get(path)
-    except NoAuth:
-        raise unknown() from lost
-    except NoNode:
-        if idempotent:
-            return None
-        raise unknown() from lost
-    if stat.mzxid <= lost.zxid:
-        return None
-    is_as_wanted = found == data and version in (-1, stat.version - 1)
-    if is_as_wanted and (idempotent or version == -1):
-        return stat
-    if version == -1 and idempotent:
-        return None
-    if version != -1 and stat.czxid <= lost.zxid:
-        # The znode has been there all the time, so its versions tell what happened to it.
-        if stat.version <= version:
-            return None
-        if stat.version == version + 1 and found != data:
-            raise BadVersion(calls.user_path(path)) from lost
-    raise unknown() from lost
-
-
-async def permitted(calls: Calls, path: str, version: int, lost: ReplyLost) -> None:
-    """Decide an ACL change; raise OutcomeUnknown unless it certainly did not run.
-
-    An ACL has no zxid, only a version, which tells only if the znode has existed all the time.
-    """
-    calls = calls.plain
-    await calls.sync()
-    stat = await calls.exists(path)
-    is_unchanged = stat is not None and stat.czxid <= lost.zxid and stat.aversion <= version
-    if version == -1 or not is_unchanged:
-        raise OutcomeUnknown("set_acls", calls.user_path(path)) from lost
-
-
-async def deleted(
-    calls: Calls, path: str, version: int, lost: ReplyLost, *, idempotent: bool
-) -> bool | None:
-    """Decide a delete."""
-    calls = calls.plain
-    await calls.sync()
-    stat = await calls.exists(path)
-    if stat is None:
-        if idempotent:
-            return True
-        raise OutcomeUnknown("delete", calls.user_path(path)) from lost
-    if stat.czxid <= lost.zxid or (idempotent and version == -1):
-        return None
-    raise OutcomeUnknown("delete", calls.user_path(path)) from lost

@@ -86,7 +86,8 @@ class Mirror:
         self._is_deep = is_deep
         self._has_data = has_data
         self._hidden = hidden
-        self._nodes = Nodes()
+        self.nodes = Nodes()
+        """The znodes of the published state. They change with each publication."""
         self._handed: weakref.WeakValueDictionary[int, Tree] = weakref.WeakValueDictionary()
         self.rest()
 
@@ -133,13 +134,8 @@ class Mirror:
         """Return the published state."""
         tree = self._handed.get(self.zxid)
         if tree is None:
-            tree = self._handed[self.zxid] = Tree(self._nodes, self.zxid)
+            tree = self._handed[self.zxid] = Tree(self.nodes, self.zxid)
         return tree
-
-    @property
-    def nodes(self) -> Nodes:
-        """The znodes of the published state. They change with each publication."""
-        return self._nodes
 
     def next_read(self) -> ZnodeRead | None:
         """Return the next read, or None for now. Send the reads in order, on one connection."""
@@ -201,7 +197,7 @@ class Mirror:
             return Znode(data, stat)
         held = self._known(path)
         if held is None and self._is_visiting:
-            held = self._nodes.znodes.get(path)
+            held = self.nodes.znodes.get(path)
         if held is None or writing(held.stat) != writing(stat):
             return None
         return Znode(held.data, stat)
@@ -213,7 +209,7 @@ class Mirror:
             return self._cut.news[path]
         if self._is_whole or (self._cut is not None and self._cut.is_whole):
             return None
-        return self._nodes.znodes.get(path)
+        return self.nodes.znodes.get(path)
 
     def _put(self, read: ZnodeRead, znode: Znode | None) -> None:
         if self._cut is not None and self.is_piecemeal and read in self._open:
@@ -243,7 +239,7 @@ class Mirror:
         if not self._is_deep:
             self._visit_with(Need.DATA if self._has_data else Need.STAT, path)
             return
-        is_held = not self._has_data or (self._is_visiting and path in self._nodes.znodes)
+        is_held = not self._has_data or (self._is_visiting and path in self.nodes.znodes)
         if self.is_piecemeal:
             self._visit_with(Need.STAT if is_held else Need.DATA, path)
             self._visit_with(Need.NAMES, path)
@@ -265,7 +261,6 @@ class Mirror:
         if not self._needs:
             self._spoil()  # the newer state replaces the cut
             self._publish(Cut(zxid, self._news, self._is_whole, self.heard))
-            self._news, self._is_whole = {}, False
             self._hot.clear()
         else:
             if self._cut is not None:
@@ -273,8 +268,8 @@ class Mirror:
                 self._publish(self._cut)
             self._cut = Cut(zxid, self._news, self._is_whole, self.heard)
             self._open = set(self._needs)
-            self._news, self._is_whole = {}, False
             self._hot &= self._named
+        self._news, self._is_whole = {}, False
         self._is_visiting = False
         self._visited.clear()
         self._named.clear()
@@ -296,7 +291,7 @@ class Mirror:
             self._hear(path, Need.DATA)
             if kind == EventType.NODE_CREATED:
                 self._hear_of_creation(path)
-        if len(self._needs) > NEEDS_MAX + len(self._nodes.znodes):
+        if len(self._needs) > NEEDS_MAX + len(self.nodes.znodes):
             self.begin()
 
     def _hear_of_creation(self, path: str) -> None:
@@ -356,18 +351,18 @@ class Mirror:
 
     def _publish(self, cut: Cut) -> None:
         """Make a cut the state that readers see."""
-        news, old = cut.news, self._nodes.znodes
+        news, old = cut.news, self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())
         differs = {path: znode for path, znode in news.items() if old.get(path) != znode}
         if differs and self._handed:
-            self._nodes = self._nodes.copy()
+            self.nodes = self.nodes.copy()
             self._handed = weakref.WeakValueDictionary()
         for path, znode in differs.items():
             if znode is None:
-                self._nodes.remove(path)
+                self.nodes.remove(path)
             else:
-                self._nodes.put(path, znode)
+                self.nodes.put(path, znode)
         self.zxid, self.included = cut.zxid, cut.heard
         self.is_visited = True
         if differs or not self.published:

@@ -1,11 +1,8 @@
-"""The operations on znodes, under kazoo's names.
+"""The operations on znodes, under kazoo's names. `Client` lists the errors that all may raise.
 
-Every method waits for a connection until the caller's cancel scope ends, or raises `Away` with
-when_away="fail". After a lost reply it repeats the request, finds the outcome by reading, or raises
-`OutcomeUnknown`: see `client.lost_replies`. With `idempotent=True`, another client's write with the
-same effect counts as success. An invalid path, or a request over about a million bytes, raises
-ValueError before anything is sent. Every method may raise NoAuth. Every write may raise
-QuotaExceeded, or NotReadOnly while `state` is READ_ONLY.
+A method waits for a connection until the caller's cancel scope ends. After a lost reply it repeats
+the request, finds the outcome by reading, or raises `OutcomeUnknown`: see `client.lost_replies`. An
+invalid path, or a request over about a million bytes, raises ValueError before anything is sent.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -16,11 +13,12 @@ from typing import Literal, overload
 
 import attrs
 
-from coord.client import lost_replies, puts
+from coord.client import puts
 from coord.client.arguments import data_by_path, refuse_odd_flags
-from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl
+from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl, until_answered
 from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
+from coord.client.lost_replies import LostWrite
 from coord.client.parallel import for_each
 from coord.client.transactions import Batch, Snapshot, Transaction
 from coord.client.waiting import waiting_for
@@ -56,6 +54,7 @@ class Operations:
         self._calls = calls
         self._requests = attrs.evolve(calls, waits=config.when_away == "wait")
         self._chroot = config.hosts.chroot
+        self._user_path = config.hosts.user_path
 
     # Creating and deleting.
 
@@ -137,8 +136,6 @@ class Operations:
             ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl is not None
         )
         acls, ttl_ms = acls_of(acl), None if ttl is None else ms_of_ttl(ttl)
-        decision = lost_replies.created_sequential if sequence else lost_replies.created
-        decision = lost_replies.created_marked if marked else decision
         while True:
             try:
                 created, stat = await self._requests.create(
@@ -151,10 +148,8 @@ class Operations:
                 continue
             except ReplyLost as lost:
                 owner = lost.session if ephemeral else None
-                with lost_replies.unless_away("create", self._user_path(full), lost):
-                    decided = await decision(
-                        self._requests, full, value, lost, owner=owner, idempotent=idempotent
-                    )
+                write = LostWrite(self._requests, full, lost, idempotent, owner)
+                decided = await write.create(value, sequence=sequence, marked=marked)
                 if decided is None:
                     continue
                 created, stat = decided
@@ -162,14 +157,11 @@ class Operations:
             return (own, stat) if include_data else own
 
     async def ensure_path(self, path: str, acl: Sequence[Acl] | None = None) -> None:
-        """Create a znode and its ancestors where they are missing.
+        """Create the znode at `path` and its ancestors where they are missing.
 
             await zk.ensure_path("/a/b/c")
 
-        path: the znode.
-        acl: the permissions; None: OPEN_ACL.
-
-        Raises InvalidAcl.
+        `acl` gives their permissions; None: OPEN_ACL. Raises InvalidAcl.
         """
         await self._requests.ensure(self._full(path), acls_of(acl))
 
@@ -181,12 +173,10 @@ class Operations:
         *,
         idempotent: bool = False,
     ) -> Stat:
-        """Give a znode these data: set it, or create it and missing ancestors; return its Stat.
+        """Set `path` to `value`, or create the znode and its missing ancestors; return its Stat.
 
             await zk.put("/app/settings", b"{}")
 
-        path: the znode.
-        value: its data.
         acl: the ACL of the znodes that are created; None: OPEN_ACL.
         idempotent: after a lost reply, accept another client's write with the same effect.
 
@@ -231,12 +221,11 @@ class Operations:
     async def delete(
         self, path: str, version: int = -1, *, recursive: bool = False, idempotent: bool = False
     ) -> None:
-        """Delete a znode. With `recursive`, delete its subtree; a missing znode is then no error.
+        """Delete the znode at `path`. With `recursive`, delete its subtree if there is one.
 
             data, stat = await zk.get("/a")
             await zk.delete("/a", stat.version)
 
-        path: the znode.
         version: the expected version; -1 for any. With `recursive` it is checked first.
         idempotent: after a lost reply, accept another client's write with the same effect.
 
@@ -254,14 +243,9 @@ class Operations:
             try:
                 await self._requests.delete(full, version)
             except ReplyLost as lost:
-                with lost_replies.unless_away("delete", self._user_path(full), lost):
-                    done = await lost_replies.deleted(
-                        self._requests, full, version, lost, idempotent=idempotent
-                    )
-                if done:
-                    return
-            else:
-                return
+                if not await LostWrite(self._requests, full, lost, idempotent).delete(version):
+                    continue
+            return
 
     async def _delete_all(self, full: str) -> None:
         """Delete a subtree. A znode that is not empty is tried again after its children."""
@@ -274,16 +258,12 @@ class Operations:
             left += [each for each in (refused, below) if each]
 
     async def _delete_one(self, refused: list[str], full: str) -> None:
-        while True:
-            try:
-                await self._requests.delete(full)
-            except ReplyLost:
-                continue
-            except NotEmpty:
-                refused.append(full)
-            except NoNode:
-                pass
-            return
+        try:
+            await until_answered(partial(self._requests.delete, full))
+        except NotEmpty:
+            refused.append(full)
+        except NoNode:
+            pass
 
     async def _list_children(self, below: list[str], full: str) -> None:
         with suppress(NoNode):
@@ -293,35 +273,29 @@ class Operations:
     # Data.
 
     async def exists(self, path: str) -> Stat | None:
-        """Return the Stat of a znode; None when there is none.
+        """Return the Stat of the znode at `path`; None when there is none.
 
-            stat = await zk.exists("/a")
-            print("none" if stat is None else stat.version)
-
-        path: the znode.
+        stat = await zk.exists("/a")
+        print("none" if stat is None else stat.version)
         """
         return await self._requests.exists(self._full(path))
 
     async def get(self, path: str) -> Znode:
-        """Return data and Stat of a znode. Raises NoNode.
+        """Return the data and the Stat of the znode at `path`. Raises NoNode.
 
-            data, stat = await zk.get("/a")
-            print(data, stat.version, stat.mtime)
-
-        path: the znode.
+        data, stat = await zk.get("/a")
+        print(data, stat.version, stat.mtime)
         """
         return await self._requests.get(self._full(path))
 
     async def set(
         self, path: str, value: bytes, version: int = -1, *, idempotent: bool = False
     ) -> Stat:
-        """Replace a znode's data if it has this version, -1 for any. Return its Stat.
+        """Set `path` to `value` if the znode has this version, -1 for any. Return its Stat.
 
             data, stat = await zk.get("/a")
             await zk.set("/a", data + b"!", stat.version)
 
-        path: the znode.
-        value: its data.
         idempotent: after a lost reply, accept another client's write with the same effect.
 
         Raises NoNode, BadVersion.
@@ -332,10 +306,7 @@ class Operations:
             try:
                 return await self._requests.set(full, value, version)
             except ReplyLost as lost:
-                with lost_replies.unless_away("set", self._user_path(full), lost):
-                    stat = await lost_replies.replaced(
-                        self._requests, full, value, version, lost, idempotent=idempotent
-                    )
+                stat = await LostWrite(self._requests, full, lost, idempotent).set(value, version)
                 if stat is not None:
                     return stat
 
@@ -368,13 +339,11 @@ class Operations:
         return Snapshot(self._requests, self._full)
 
     def transaction(self) -> Transaction:
-        """Begin a transaction: several writes of which all are carried out, or none.
+        """Begin a `Transaction`: several writes of which all are applied, or none.
 
-            async with zk.transaction() as both:
-                both.check("/leader", 3)
-                both.set_data("/state", b"...")
-
-        See `Transaction`.
+        async with zk.transaction() as both:
+            both.check("/leader", 3)
+            both.set_data("/state", b"...")
         """
         return Transaction(self._requests, self._full)
 
@@ -391,25 +360,21 @@ class Operations:
     async def get_children(
         self, path: str, *, include_data: bool = False
     ) -> list[str] | tuple[list[str], Stat]:
-        """Return the names of children in any order, with `include_data` the Stat as well.
+        """Return the names of the children of `path`, in any order.
 
             for name in sorted(await zk.get_children("/jobs")):
                 print(await zk.get(f"/jobs/{name}"))
 
-        path: the znode.
-
-        Raises NoNode.
+        With `include_data`, return the znode's Stat as well. Raises NoNode.
         """
         refuse_odd_flags(include_data=include_data)
         children, stat = await self._requests.children(self._full(path))
         return (children, stat) if include_data else children
 
     async def get_all_children_number(self, path: str) -> int:
-        """Return the number of descendants, of any depth. Raises NoNode.
+        """Return the number of descendants of `path`, of any depth. Raises NoNode.
 
-            print(await zk.get_all_children_number("/jobs"), "below /jobs")
-
-        path: the znode.
+        print(await zk.get_all_children_number("/jobs"), "below /jobs")
         """
         request = GetAllChildrenNumberRequest(self._full(path))
         reply = await self._requests.read(OpCode.GET_ALL_CHILDREN_NUMBER, request)
@@ -430,26 +395,19 @@ class Operations:
     # Permissions and identities.
 
     async def get_acls(self, path: str) -> tuple[list[Acl], Stat]:
-        """Return the ACL of a znode, and its Stat.
+        """Return the ACL and the Stat of the znode at `path`. Raises NoNode.
 
-            acl, stat = await zk.get_acls("/a")
-            print(acl, stat.aversion)
-
-        path: the znode.
-
-        Raises NoNode.
+        acl, stat = await zk.get_acls("/a")
+        print(acl, stat.aversion)
         """
         reply = await self._requests.read(OpCode.GET_ACL, GetAclRequest(self._full(path)))
         return list(reply.acl or ()), Stat.of(reply.stat)
 
     async def set_acls(self, path: str, acls: Sequence[Acl], version: int = -1) -> Stat:
-        """Replace a znode's ACL if the ACL has this version, -1 for any.
+        """Replace the ACL of `path` by `acls` if the ACL has this version, -1 for any.
 
             mine = Acl(Permission.ALL, Id("auth", ""))
             await zk.set_acls("/a", [mine], stat.aversion)
-
-        path: the znode.
-        acls: who may do what.
 
         Raises NoNode, BadVersion, InvalidAcl.
         """
@@ -459,19 +417,15 @@ class Operations:
                 request = SetAclRequest(full, acls_of(acls), version)
                 acl: Stat = await self._requests.write(OpCode.SET_ACL, request, decode=Stat.read)
             except ReplyLost as lost:
-                with lost_replies.unless_away("set_acls", self._user_path(full), lost):
-                    await lost_replies.permitted(self._requests, full, version, lost)
+                await LostWrite(self._requests, full, lost).set_acls(version)
             else:
                 return acl
 
     async def add_auth(self, scheme: str, credential: str | bytes) -> None:
-        """Add an identity, here and on later connections.
+        """Add an identity, a `scheme` and its `credential`, to this and all later connections.
 
             await zk.add_auth("digest", "ann:secret")
             await zk.create("/mine", acl=[Acl(Permission.ALL, Id("auth", ""))])
-
-        scheme: as "digest".
-        credential: as "user:password".
 
         Raises AuthFailed; the client then reconnects.
         """
@@ -527,15 +481,12 @@ class Operations:
     # The server's watches. To get changes, iterate over `watch` or `events` instead.
 
     async def add_watch(self, path: str, *, recursive: bool = False) -> None:
-        """Set a persistent watch, which ends with this connection.
+        """Set a persistent watch on `path`, with `recursive` on all its descendants too.
 
             await zk.add_watch("/app", recursive=True)
 
-        Only instruments see its events. To iterate over events use `events`, which sets its own
-        watch.
-
-        path: the znode.
-        recursive: whether to watch all descendants too.
+        The watch ends with this connection, and only instruments see its events. To iterate over
+        events use `events`, which sets its own watch.
         """
         refuse_odd_flags(recursive=recursive)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
@@ -546,30 +497,23 @@ class Operations:
             self._requests.watches.disturb(request.path)
 
     async def check_watches(self, path: str, kind: WatcherType = WatcherType.ANY) -> bool:
-        """Return whether this connection has such a watch of a znode.
+        """Return whether this connection has a watch of this `kind` on `path`.
 
-            if not await zk.check_watches("/app"):
-                await zk.add_watch("/app")
-
-        path: the znode.
-        kind: the type of watch; any by default.
+        if not await zk.check_watches("/app"):
+            await zk.add_watch("/app")
         """
+        request = CheckWatchesRequest(self._full(path), kind)
         try:
-            await self._requests.read(
-                OpCode.CHECK_WATCHES, CheckWatchesRequest(self._full(path), kind)
-            )
+            await self._requests.read(OpCode.CHECK_WATCHES, request)
         except NoWatcher:
             return False
         return True
 
     async def remove_watches(self, path: str, kind: WatcherType = WatcherType.ANY) -> None:
-        """Remove this connection's watches of a znode. Raises NoWatcher when there are none.
+        """Remove this connection's watches of this `kind` on `path`; NoWatcher if it has none.
 
-            await zk.add_watch("/app")
-            await zk.remove_watches("/app", WatcherType.ANY)
-
-        path: the znode.
-        kind: the type of watch; any by default.
+        await zk.add_watch("/app")
+        await zk.remove_watches("/app", WatcherType.ANY)
         """
         request = RemoveWatchesRequest(self._full(path), kind)
         try:
@@ -585,7 +529,3 @@ class Operations:
         """Return the path at the server."""
         refuse_odd_path(path[:-1] if sequence and path.endswith("/") and path != "/" else path)
         return self._chroot + path if path != "/" or sequence else self._chroot or "/"
-
-    def _user_path(self, full: str) -> str:
-        """Return the path as this client sees it."""
-        return self._calls.user_path(full)

@@ -5,10 +5,10 @@ from contextlib import suppress
 
 import attrs
 
-from coord.client import lost_replies
-from coord.client.calls import Calls, create_flag
+from coord.client.calls import Calls
 from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
+from coord.client.lost_replies import LostWrite
 from coord.client.parallel import for_each
 from coord.client.znodes import Stat, parent_of
 from coord.frozen import define
@@ -33,13 +33,11 @@ async def put(  # noqa: PLR0913
     lost: the lost reply of an earlier attempt, if there was one.
     ttl: the time to live in seconds, if the znode is created.
     """
-    flag = create_flag(ephemeral=False, sequence=False, container=False, ttl=ttl is not None)
+    flag = CreateFlag.PERSISTENT if ttl is None else CreateFlag.PERSISTENT_WITH_TTL
     ttl_ms = None if ttl is None else round(ttl * 1000)
     while True:
         if lost is not None:
-            with lost_replies.unless_away("put", calls.user_path(path), lost):
-                stat = await lost_replies.put(calls, path, data, lost, idempotent=idempotent)
-            if stat is not None:
+            if (stat := await LostWrite(calls, path, lost, idempotent).put(data)) is not None:
                 return stat
             lost = None
         try:
@@ -98,7 +96,7 @@ class Puts:
         }
         await self._calls.exchange_all([*others.values()])
         writes |= others
-        return {path: _loss(each) for path, each in writes.items() if each.error != 0}
+        return {path: each.loss for path, each in writes.items() if each.error != 0}
 
     async def _look_at(self, parents: Collection[str]) -> None:
         """Find out which parents have children, and create the missing parents."""
@@ -119,13 +117,3 @@ class Puts:
             request = CreateRequest(path, data, self._acls, CreateFlag.PERSISTENT)
             return Pending(OpCode.CREATE2, request)
         return Pending(OpCode.SET_DATA, SetDataRequest(path, data, -1))
-
-
-def _loss(request: Pending) -> ReplyLost | None:
-    try:
-        request.reply  # noqa: B018  (it tells)
-    except ReplyLost as lost:
-        return lost
-    except Exception:  # noqa: BLE001  (it was not sent)
-        return None
-    return None

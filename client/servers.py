@@ -14,13 +14,11 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-import attrs
 import trio
 
 from coord import names
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.client.logs import LibraryLog
-from coord.frozen import define
 from coord.pem import reason_of
 from coord.wire.address import Address
 
@@ -40,8 +38,11 @@ ATTEMPT_SECONDS = 3.0
 """The time limit of an attempt, whatever the session timeout: a proxy may accept connections for a
 dead server. It doubles each time all servers fail, to allow for a busy one."""
 
+ATTEMPT_SECONDS_MIN = 0.5
+"""The shortest time limit of an attempt: a server may have to ask its leader."""
+
 WINSOCK = 10_000
-"""From here on the numbers of errors are those of Windows, which `os.strerror` does not know."""
+"""Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
 NO_NAME = "no answer yet, perhaps from the name server"
 
 _log = LibraryLog("servers")
@@ -49,14 +50,6 @@ _log = LibraryLog("servers")
 
 class Unreachable(OSError):  # noqa: N818  (named after what happened)
     """None of the servers can be reached; says why, for each."""
-
-
-@define
-class _Race:
-    """Parallel attempts to connect, of which the first success wins."""
-
-    stream: trio.abc.Stream | None = None
-    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
 
 
 def service_of(host: str) -> "SrvRecords | None":
@@ -168,10 +161,10 @@ class ServerList:
             for host, _port in self._order:
                 names.learn(host)
 
-    @property
-    def patience(self) -> float:
-        """The time limit of an attempt, in seconds."""
-        return ATTEMPT_SECONDS * (1 << min(self._failed_passes, 10))
+    def patience(self, session_timeout: float) -> float:
+        """Return the time limit of an attempt. All servers share half of the session timeout."""
+        longest = ATTEMPT_SECONDS * (1 << min(self._failed_passes, 10))
+        return max(ATTEMPT_SECONDS_MIN, min(session_timeout / 2 / max(1, len(self)), longest))
 
     async def look_up(self, nursery: trio.Nursery) -> None:
         """Update the addresses before each pass over the servers.
@@ -189,39 +182,42 @@ class ServerList:
 
     async def reach(self) -> trio.abc.Stream:
         """Connect to any server, and move it to the front; raise Unreachable if all fail."""
-        race = _Race()
+        won: list[trio.abc.Stream] = []
+
+        async def attempt(address: tuple[str, int], failed: trio.Event) -> None:
+            if (stream := await self._try(address)) is None:
+                failed.set()
+            elif won:  # another attempt has just won
+                await trio.aclose_forcefully(stream)
+            else:
+                won.append(stream)
+                self._reached = address
+                self._order = [address, *(each for each in self._order if each != address)]
+                nursery.cancel_scope.cancel()
+
         try:
             async with trio.open_nursery() as nursery:
-                race.scope = nursery.cancel_scope
                 for address in self:
-                    over = trio.Event()
-                    nursery.start_soon(self._try, address, race, over)
+                    nursery.start_soon(attempt, address, failed := trio.Event())
                     with trio.move_on_after(STAGGER_SECONDS):
-                        await over.wait()
+                        await failed.wait()
         except BaseException:
-            if race.stream is not None:
-                await trio.aclose_forcefully(race.stream)
+            if won:
+                await trio.aclose_forcefully(won[0])
             raise
-        if race.stream is None:
+        if not won:
             raise Unreachable(self.why)
-        return race.stream
+        return won[0]
 
-    async def _try(self, address: tuple[str, int], race: "_Race", over: trio.Event) -> None:
+    async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
         is_unknown = self._uses_dns and not names.is_known(address[0])
         if self._reasons.get(address, NO_NAME) == NO_NAME:
             self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
         try:
-            stream = await self._open_stream(*address)
+            return await self._open_stream(*address)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._reasons[address] = self._reason(*address, error)
-            over.set()
-            return
-        if race.stream is not None:  # another attempt has just won
-            await trio.aclose_forcefully(stream)
-            return
-        race.stream, self._reached = stream, address
-        self._order = [address, *(each for each in self._order if each != address)]
-        race.scope.cancel()
+            return None
 
     @property
     def why(self) -> str:

@@ -10,13 +10,13 @@ where `sent_at` is that of the latest reply that counts as proof. That depends o
 * A coord replica answers pings only while it is sure that the leader hears of them: then pings,
   writes, sync and the greeting all count ("ping").
 * A ZooKeeper server answers pings even when it is cut off from its leader, which then expires the
-  session. There, only what went through the leader counts: writes, sync and the greeting
-  ("sync"). Even these tell the leader nothing new; it hears of sessions from the server's own
-  reports, twice in a tick. At least two ticks make a timeout, and the client syncs every T/6, so
-  the leader has heard of the session not earlier than T/3 before: the deadline is so much nearer.
+  session. So only replies that passed through the leader count: writes, sync and the greeting
+  ("sync"). Even these do not renew the session there; the server's own reports do, twice a tick.
+  T is at least two ticks, and the client syncs every T/6. So the leader last heard of the session
+  at most T/3 before `sent_at`, and the deadline is T/3 earlier.
 
-Time is the time since boot, sleep included, where the system has such a clock: others stand still
-while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
+The clock counts the time since boot, sleep included, if the system has one. Other clocks stand
+still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
 """
 
 import math
@@ -188,7 +188,7 @@ class Watchdog:
         self._lookout = Lookout()
 
     def hold(self, hold: Hold, session: Session) -> None:
-        """Watch a hold."""
+        """Watch a hold, or lose it at once if its session has ended."""
         if session.ended is not None:
             hold.lose(session.ended)
             return

@@ -7,13 +7,13 @@ that gives a real session.
 
 import math
 import os
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from copy import copy
 from functools import partial
+from itertools import count
 from typing import Any
 
-import attrs
 import trio
 
 from coord.client.config import Auth, ClientConfig, OpenStream
@@ -51,9 +51,6 @@ from coord.wire.errors import AuthFailed, error_for
 from coord.wire.numbers import EventType, OpCode
 from coord.wire.requests import CloseSessionRequest, RemoveWatchesRequest, SyncRequest
 
-ATTEMPT_SECONDS_MIN = 0.5
-"""The shortest time limit of an attempt: a server may have to ask its leader."""
-
 LASTING_SECONDS = 1.0
 """A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
 
@@ -73,14 +70,8 @@ class ConnectSettings:
     instruments: Instruments
     session: ExportedSession | None
     """The session to resume; None for a new one."""
-    uses_dns: bool = False
+    uses_dns: bool
     """Whether `open_stream` is the library's own, which looks hosts up."""
-    identities: list[Auth] = attrs.field(init=False)
-    """Sent on every connection; `add_auth` appends to it."""
-
-    @identities.default
-    def _identities(self) -> list[Auth]:
-        return list(self.config.auth)
 
 
 @frozen(eq=False)
@@ -107,15 +98,15 @@ class SessionLoop:
         """Takes the chroot off a path."""
         given = settings.session
         self.session: Session | None = None if given is None else given.resumable()
-        """The session, or the one before while a new one is being made; None before the first."""
+        """The latest session, even if it has ended; None before the first."""
         self._config = settings.config
+        self._identities = list(settings.config.auth)
+        """Sent on every connection; `add_auth` appends to it."""
         self._clock = settings.clock
         self._watchdog = Watchdog(settings.clock)
-        self._servers = ServerList(
+        self.servers = ServerList(
             settings.config.hosts.addresses, settings.open_stream, uses_dns=settings.uses_dns
         )
-        self.follow_members = self._servers.follow
-        """Takes the ensemble's members as further servers to try."""
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
         self.since = trio.current_time()
@@ -130,18 +121,12 @@ class SessionLoop:
         """Why all requests fail."""
         self._lot = trio.lowlevel.ParkingLot()
         self._waiting: dict[Waiting, None] = {}
-        """The tasks that wait for room, in order, including those that were woken but have not
-        run."""
+        """The tasks that wait for room, in order. A woken task stays here until it runs."""
         self._idle: trio.Event | None = None
         """Wakes `close` when a request may have finished; None before the close."""
-        self._numbered = 0
+        self._numbers = count(1)
         self._process = os.getpid()
         self._trio_run = trio.lowlevel.current_trio_token()
-
-    @property
-    def why_away(self) -> str:
-        """Why each server failed."""
-        return self._servers.why
 
     @property
     def stream(self) -> trio.abc.Stream | None:
@@ -176,7 +161,7 @@ class SessionLoop:
                 if prove == "sync":
                     await self.call(OpCode.SYNC, SyncRequest("/"), session)
                 else:
-                    await self.aside(SessionConnection.post_ping, session)
+                    await self._aside(SessionConnection.post_ping, session)
 
     def hold(self, hold: Hold, session: Session) -> None:
         """Watch a hold."""
@@ -188,25 +173,19 @@ class SessionLoop:
             return "this is a fork of the process that holds it"
         return self._watchdog.explain("its proof is too old")
 
-    def export(self, session: Session) -> ExportedSession:
-        """Let a session outlive this client; return the data that resume it."""
-        session.is_exported = True
-        return ExportedSession(session.id, session.password, session.timeout, self.zxid)
-
     async def add_auth(self, scheme: str, credential: bytes) -> None:
         """Send a credential, and keep it for later connections."""
         if scheme == SASL:
             raise ValueError("a login by SASL comes first on a connection: give it to connect()")
+        post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
         reply = None
         while reply is None:
             with suppress(ReplyLost):
-                reply = await self.aside(
-                    lambda connection: connection.post_auth(scheme, credential), None
-                )
+                reply = await self._aside(post, None)
         if reply.error:
             is_refused = reply.error == AuthFailed.code
             raise refused_identity(scheme) if is_refused else error_for(reply.error)
-        self.settings.identities.append(Auth(scheme, credential))
+        self._identities.append(Auth(scheme, credential))
 
     # Requests go out in order, on the current connection or the next one.
 
@@ -228,7 +207,8 @@ class SessionLoop:
         """
         pending = Pending(opcode, request, then)
         if self.instruments:
-            await self._observed(pending, session, waits=waits)
+            with self._observed([pending]):
+                await self.exchange(pending, session, waits=waits)
         else:
             await self.exchange(pending, session, waits=waits)
         return pending.decoded(decode, self.user_path)
@@ -261,9 +241,7 @@ class SessionLoop:
         """
         self.check_use()
         await trio.lowlevel.checkpoint_if_cancelled()
-        began = trio.current_time()
-        calls = [self.observe(each) for each in requests] if self.instruments else []
-        try:
+        with self._observed(requests if self.instruments else ()):
             left = requests
             while left:
                 await self._post_all(left, waits=waits)
@@ -273,9 +251,6 @@ class SessionLoop:
                 left = [each for each in left if each.is_unsent]
                 for each in left:
                     each.renew()
-        finally:
-            for call, each in zip(calls, requests, strict=False):
-                self.instruments.reply(call, each.error, trio.current_time() - began)
 
     async def _post_all(self, requests: Sequence[Pending], *, waits: bool) -> None:
         for number, each in enumerate(requests):
@@ -351,7 +326,7 @@ class SessionLoop:
             if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
             if connection is None and not waits and self._was_connected:
-                raise Away(f"there is no connection: {self.why_away}")
+                raise Away(f"there is no connection: {self.servers.why}")
             waiting = waiting or Waiting(trio.current_time(), requests, session)
             self._waiting[waiting] = None
             try:
@@ -361,7 +336,7 @@ class SessionLoop:
                 if self._idle is not None:
                     self._idle.set()
 
-    async def aside(
+    async def _aside(
         self, post: Callable[[SessionConnection], Pending], session: Session | None
     ) -> Reply:
         """Send a ping or a credential, and return its reply."""
@@ -386,20 +361,18 @@ class SessionLoop:
         """Whether this process is a fork of the one that connected."""
         return os.getpid() != self._process
 
-    def observe(self, pending: Pending) -> Call:
-        """Tell the instruments of a request."""
-        self._numbered += 1
-        call = Call(self._numbered, pending.opcode, pending.path)
-        self.instruments.request(call)
-        return call
-
-    async def _observed(self, pending: Pending, session: Session | None, *, waits: bool) -> None:
+    @contextmanager
+    def _observed(self, requests: Sequence[Pending]) -> Iterator[None]:
+        """Tell the instruments of requests, and after the block of their outcomes."""
         began = trio.current_time()
-        call = self.observe(pending)
+        calls = [Call(next(self._numbers), each.opcode, each.path) for each in requests]
+        for call in calls:
+            self.instruments.request(call)
         try:
-            await self.exchange(pending, session, waits=waits)
+            yield
         finally:
-            self.instruments.reply(call, pending.error, trio.current_time() - began)
+            for call, each in zip(calls, requests, strict=True):
+                self.instruments.reply(call, each.error, trio.current_time() - began)
 
     def _fail(self, error: Exception) -> None:
         if self._failure is None:
@@ -429,7 +402,7 @@ class SessionLoop:
         with trio.move_on_after(math.inf if seconds is None else seconds):
             await self.room()
             return
-        away = Away(f"no connection within {seconds:g} s: {self.why_away}")
+        away = Away(f"no connection within {seconds:g} s: {self.servers.why}")
         self._fail(away)  # for the requests of a shared client, which wait already
         raise copy(away)
 
@@ -473,7 +446,8 @@ class SessionLoop:
                 self._idle = trio.Event()
                 await self._idle.wait()
             self._fail(self._refusal)
-            if (connection := self._live) and not connection.is_needed:
+            session = connection.session if (connection := self._live) else None
+            if connection and not (session and (session.is_exported or session.holds)):
                 goodbye = Pending(OpCode.CLOSE_SESSION, CloseSessionRequest())
                 connection.post(goodbye)
                 await goodbye.settled()
@@ -503,16 +477,16 @@ class SessionLoop:
             nursery.start_soon(self._watchdog.run)
             while self._failure is None:
                 search = trio.CancelScope()
-                nursery.start_soon(self._servers.complain, search)
+                nursery.start_soon(self.servers.complain, search)
                 connection = await self._attach(nursery)
                 search.cancel()
                 began = trio.current_time()
                 await self._serve(connection)
-                self._servers.refuses(ConnectionBroken(connection.lost))
+                self.servers.refuses(ConnectionBroken(connection.lost))
                 if trio.current_time() - began >= LASTING_SECONDS:
-                    self._servers.worked()
-                elif self._servers.failed(f"connection lost: {connection.lost}"):
-                    await self._servers.pause()
+                    self.servers.worked()
+                elif self.servers.failed(f"connection lost: {connection.lost}"):
+                    await self.servers.pause()
             nursery.cancel_scope.cancel()
 
     async def _serve(self, connection: SessionConnection) -> None:
@@ -528,7 +502,7 @@ class SessionLoop:
     async def _attach(self, nursery: trio.Nursery) -> SessionConnection:
         """Return a connection with a session attached, once there is a server that gives one."""
         while True:
-            await self._servers.look_up(nursery)
+            await self.servers.look_up(nursery)
             connection = await self._try_next_server(nursery)
             if connection is not None and connection.session is not None:
                 self._replace(connection, connection.session)
@@ -544,39 +518,35 @@ class SessionLoop:
         """
         connection = None
         try:
-            with trio.fail_after(self._patience):
-                stream = await self._servers.reach()
+            with self._attempt():
+                stream = await self.servers.reach()
             connection = self._new_connection(stream)
-            with trio.fail_after(self._patience):
+            with self._attempt():
                 session = await attach(connection, self.session, self._config, self._clock)
                 if session is not None:
                     await self._log_in(connection)
                 connection.session = session
         except (ConnectionBroken, *FAILURES) as error:
             if connection is not None:
-                self._servers.refuses(error)
-            if self._servers.failed(self._servers.why, all_failed=isinstance(error, Unreachable)):
+                self.servers.refuses(error)
+            if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
                 if self._config.read_only and self._connection is None:
                     await self._read_only(nursery)
-                await self._servers.pause()
+                await self.servers.pause()
         finally:
             if connection is not None and connection.session is None:
                 await connection.aclose()
         return connection
 
-    @property
-    def _patience(self) -> float:
-        """How long an attempt may take, in seconds."""
-        servers = max(1, len(self._servers))
-        share = self._config.session_timeout / 2 / servers
-        return max(ATTEMPT_SECONDS_MIN, min(share, self._servers.patience))
+    def _attempt(self) -> AbstractContextManager[object]:
+        return trio.fail_after(self.servers.patience(self._config.session_timeout))
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
         """Find a read-only server, and send requests there during the search."""
-        for address in self._servers:
+        for address in self.servers:
             connection = None
             try:
-                with trio.fail_after(self._patience):
+                with self._attempt():
                     connection = self._new_connection(await self.settings.open_stream(*address))
                     session = await attach_read_only(connection, self._config, self._clock)
                     await self._log_in(connection)
@@ -601,7 +571,7 @@ class SessionLoop:
         asked = self._config.session_timeout
         if session is not self.session and session.timeout < asked:
             _log.warning("asked for a session_timeout of %g s, got %g", asked, session.timeout)
-        self._servers.serves()
+        self.servers.serves()
         self.session = session
         session.detached = trio.Event()
         if self._connection is not None:
@@ -611,7 +581,7 @@ class SessionLoop:
 
     def _install(self, connection: SessionConnection) -> None:
         """Let requests go over this connection."""
-        for identity in self.settings.identities:
+        for identity in self._identities:
             if identity.scheme != SASL:
                 posted = connection.post_auth(identity.scheme, identity.credential)
                 posted.then = partial(self._check_credential, connection, identity.scheme)
@@ -621,7 +591,7 @@ class SessionLoop:
         self._wake()
 
     async def _log_in(self, connection: SessionConnection) -> None:
-        for identity in self.settings.identities:
+        for identity in self._identities:
             if identity.scheme == SASL:
                 try:
                     await log_in(connection, identity.credential)

@@ -24,8 +24,7 @@ from coord.client.logs import LibraryLog
 from coord.clock import monotonic
 
 PATIENCE_SECONDS = 1.0
-"""How long Trio may block, or a body go on after a loss, before a warning; also the check
-interval."""
+"""The interval of the checks, and so how long a standstill may last without a warning."""
 
 _STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
 _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")

@@ -21,20 +21,9 @@ from weakref import ref
 
 from outcome import Error, Outcome, Value, capture
 
+from coord.client import bridge
 from coord.client.askers import Asker, ThreadAsker, note_parent
-from coord.client.bridge import (
-    Abandoned,
-    Block,
-    Body,
-    Errand,
-    TrioThread,
-    Visit,
-    awaited_by,
-    is_abandoned,
-    is_body_error,
-    loss_in,
-    take_back,
-)
+from coord.client.bridge import Abandoned, Block, Body, Errand, TrioThread, Visit, is_abandoned
 from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import ClientClosed
 from coord.client.remote import Flavour, Remote, Work
@@ -136,7 +125,7 @@ class ThreadBody:
     def run(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
         """Run a function as the body."""
         try:
-            if (lost := loss_in(arguments, self.thread)) is not None:
+            if (lost := bridge.loss_in(arguments, self.thread)) is not None:
                 self.body.end(Error(lost))
             else:
                 self.end(capture(function, *self.begin(arguments)))
@@ -148,7 +137,7 @@ class ThreadBody:
         """Raise the error that ends the body, if it has to end."""
         if self.body.is_over:
             over = Ended("the block of this body has ended from within")
-            self.loss = self.loss or loss_in(self._value, self.thread) or over
+            self.loss = self.loss or bridge.loss_in(self._value, self.thread) or over
             raise self.loss.with_traceback(None)  # else the traceback grows with each raise
 
     def on_lost(self, function: Callable[[], object]) -> None:
@@ -249,7 +238,7 @@ class ThreadScope(ThreadBody, Enterable):
             asker = _waits_as()
             asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
             value = self.open(asker=asker)
-            if (lost := loss_in(value, self.thread)) is not None:
+            if (lost := bridge.loss_in(value, self.thread)) is not None:
                 raise lost  # noqa: TRY301
             return self.begin(value)
         except BaseException:  # an interrupt, too: nobody else would leave the block
@@ -300,9 +289,8 @@ class ThreadScope(ThreadBody, Enterable):
         if self.thread.is_current:  # the garbage collector closes a generator in the Trio thread
             return False
         outcome = self._until_left()
-        if isinstance(outcome, Error) and not (
-            is_body_error(outcome, error) or is_abandoned(outcome)
-        ):
+        is_expected = bridge.is_body_error(outcome, error) or is_abandoned(outcome)
+        if isinstance(outcome, Error) and not is_expected:
             raise outcome.error
         if error is None and is_abandoned(outcome):
             _demand_bodies()
@@ -329,7 +317,8 @@ class ThreadScope(ThreadBody, Enterable):
 
 
 def _too_late(outcome: Outcome[Any]) -> TimeoutError:
-    return TimeoutError(f"it took too long: {'; '.join(awaited_by(outcome))}".removesuffix(": "))
+    waits = "; ".join(bridge.awaited_by(outcome))
+    return TimeoutError(f"it took too long: {waits}".removesuffix(": "))
 
 
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
@@ -412,7 +401,7 @@ class Threads(Flavour):
         errand = make(thread, function, answers.put, _waits_as(), _bodies())
         try:
             errand.start()
-            refuse = partial(take_back, thread, function)
+            refuse = partial(bridge.take_back, thread, function)
             end = partial(_end_of, errand, answers)
             return self.wrap(_wait(answers, errand.give_up, end, refuse), thread)
         except StopAsyncIteration:

@@ -1,20 +1,8 @@
-"""Several requests at once: transactions of writes, snapshots of reads, and batches.
-
-In a batch, each request has its own outcome:
-
-    async with zk.batch() as batch:
-        names = [batch.get(f"/app/{name}") for name in ("host", "port")]
-    host, port = (each.result().data for each in names)
-
-The client sends the requests together, and the servers execute them in order. Other clients'
-requests may come between them, and one failure does not affect the rest. A batch costs the client
-far less than a task for each request.
-"""
+"""Several requests at once: transactions of writes, snapshots of reads, and batches."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy
-from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar, cast
 from weakref import ref
 
@@ -48,6 +36,9 @@ from coord.wire.requests import (
     SetDataReply,
     SetDataRequest,
 )
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 _log = LibraryLog("batch")
 
@@ -126,7 +117,19 @@ def first_failure(
     return None
 
 
-class Snapshot(Forgettable):
+class Collector(Forgettable, Generic[Item]):
+    """Collects requests until its user sends them."""
+
+    def __init__(self, calls: Calls, full: Paths) -> None:
+        self._calls = calls
+        self._full = full
+        self._items: list[Item] = []
+
+    def _is_empty(self) -> bool:
+        return not self._items
+
+
+class Snapshot(Collector[MultiOperation]):
     """Collects reads; `read` executes them all at one moment.
 
         snapshot = zk.snapshot()
@@ -139,38 +142,24 @@ class Snapshot(Forgettable):
 
     forgotten = "nobody has called read() of this snapshot, so nothing was read"
 
-    def __init__(self, calls: Calls, full: Paths) -> None:
-        self._calls = calls
-        self._full = full
-        self._operations: list[MultiOperation] = []
-
-    def _is_empty(self) -> bool:
-        return not self._operations
-
     def get(self, path: str) -> None:
-        """Read a znode; the result is a `Znode`.
-
-        path: the znode.
-        """
+        """Read the znode at `path`; the result is a `Znode`."""
         request = GetDataRequest(self._full(path), watch=False)
-        self._operations.append(MultiOperation(OpCode.GET_DATA, request))
+        self._items.append(MultiOperation(OpCode.GET_DATA, request))
 
     def get_children(self, path: str) -> None:
-        """Read the names of children; the result is a list of them, in any order.
-
-        path: the znode.
-        """
+        """Read the names of the children of `path`; the result is a list, in any order."""
         request = GetChildrenRequest(self._full(path), watch=False)
-        self._operations.append(MultiOperation(OpCode.GET_CHILDREN, request))
+        self._items.append(MultiOperation(OpCode.GET_CHILDREN, request))
 
     async def read(self) -> list[Znode | list[str] | ZooKeeperError]:
         """Execute the reads; return the result or the error of each."""
         self.is_used = True
-        request = MultiRequest(tuple(self._operations))
+        request = MultiRequest(tuple(self._items))
         reply: MultiReply = await self._calls.read(OpCode.MULTI_READ, request)
         return [
             self._result(result.reply, operation.request)
-            for result, operation in zip(reply.results, self._operations, strict=True)
+            for result, operation in zip(reply.results, self._items, strict=True)
         ]
 
     def _result(self, reply: Any, request: Any) -> Znode | list[str] | ZooKeeperError:
@@ -181,7 +170,7 @@ class Snapshot(Forgettable):
         return list(reply.children)
 
 
-class Transaction(Forgettable):
+class Transaction(Collector[MultiOperation]):
     """Collects writes until `commit`. `async with` commits at the end, unless the body raises.
 
         async with zk.transaction() as both:
@@ -196,16 +185,10 @@ class Transaction(Forgettable):
     forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
 
     def __init__(self, calls: Calls, full: Paths) -> None:
-        self._calls = calls
-        self._full = full
-        self._user_path = calls.user_path
-        self._operations: list[MultiOperation] = []
+        super().__init__(calls, full)
         self._guards: list[Guard] = []
         self.results: list[str | Stat | None] = []
         """After the commit, what `commit` returned."""
-
-    def _is_empty(self) -> bool:
-        return not self._operations
 
     def create(  # noqa: PLR0913
         self,
@@ -218,14 +201,9 @@ class Transaction(Forgettable):
         container: bool = False,
         ttl: float | None = None,
     ) -> None:
-        """Create a znode, like the client's `create`; the result is its path.
+        """Create a znode; the result is its path.
 
-        value: its data.
-        acl: its permissions; None: open to everybody.
-        ephemeral: the znode ends with the session.
-        sequence: the servers append a number to its name.
-        container: the servers delete it when its last child has gone.
-        ttl: the servers delete it when it has no children and was not set for this many seconds.
+        See `Client.create` for `value`, `acl`, `ephemeral`, `sequence`, `container` and `ttl`.
         """
         flag = create_flag(
             ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl is not None
@@ -234,41 +212,30 @@ class Transaction(Forgettable):
         acls = acls_of(acl)
         if ttl is not None:
             timed = CreateTtlRequest(full, value, acls, flag, ms_of_ttl(ttl))
-            self._operations.append(MultiOperation(OpCode.CREATE_TTL, timed))
+            self._items.append(MultiOperation(OpCode.CREATE_TTL, timed))
         else:
             opcode = OpCode.CREATE_CONTAINER if container else OpCode.CREATE
-            self._operations.append(MultiOperation(opcode, CreateRequest(full, value, acls, flag)))
+            self._items.append(MultiOperation(opcode, CreateRequest(full, value, acls, flag)))
 
     def delete(self, path: str, version: int = -1) -> None:
-        """Delete a znode; the result is None.
-
-        path: the znode.
-        version: the version that it must have; -1 for any.
-        """
+        """Delete the znode at `path` if it has this version, -1 for any. The result is None."""
         request = DeleteRequest(self._full(path), version)
-        self._operations.append(MultiOperation(OpCode.DELETE, request))
+        self._items.append(MultiOperation(OpCode.DELETE, request))
 
     def set_data(self, path: str, value: bytes, version: int = -1) -> None:
-        """Replace the data of a znode; the result is its Stat.
-
-        path: the znode.
-        value: its data.
-        version: the version that it must have; -1 for any.
-        """
+        """Set `path` to `value` if the znode has this version, -1 for any; the result is a Stat."""
         request = SetDataRequest(self._full(path), value, version)
-        self._operations.append(MultiOperation(OpCode.SET_DATA, request))
+        self._items.append(MultiOperation(OpCode.SET_DATA, request))
 
     def check(self, path: str, version: int = -1) -> None:
-        """Require that a znode exists and has this version; the result is None.
+        """Require a znode with this version at `path`; the result is None.
 
-            async with zk.transaction() as both:
-                both.check("/leader", version=3)
-                both.delete("/jobs/done")
-
-        path: the znode.
+        async with zk.transaction() as both:
+            both.check("/leader", version=3)
+            both.delete("/jobs/done")
         """
         request = CheckRequest(self._full(path), version)
-        self._operations.append(MultiOperation(OpCode.CHECK, request))
+        self._items.append(MultiOperation(OpCode.CHECK, request))
 
     def add(self, guard: Guard) -> None:
         """Require that the hold of a guard has not ended; the result is None.
@@ -278,7 +245,7 @@ class Transaction(Forgettable):
             both.create("/jobs/next", b"...")
         """
         self._guards.append(_guard(guard))
-        self._operations.extend(guard.checks)
+        self._items.extend(guard.checks)
 
     async def commit(self) -> list[str | Stat | None]:
         """Apply the writes; return one result for each: a path, a Stat, or None.
@@ -291,7 +258,7 @@ class Transaction(Forgettable):
         guard whose hold has ended raises NoNode; `held.transaction()` raises LockLost instead.
         """
         self.is_used = True
-        request = MultiRequest(tuple(self._operations))
+        request = MultiRequest(tuple(self._items))
         for guard in self._guards:
             guard.demand(self._calls)
         try:
@@ -301,13 +268,13 @@ class Transaction(Forgettable):
         if failed := first_failure(request, reply, self._calls):
             place, error = failed
             operation = request.operations[place]
-            path = self._user_path(getattr(operation.request, "path", ""))
+            path = self._calls.user_path(getattr(operation.request, "path", ""))
             error.add_note(
                 f"operation {place + 1} of {len(request.operations)}"
                 f" ({operation.opcode.name.lower()} {path}); nothing was done"
             )
             raise error
-        answered = zip(self._operations, reply.results, strict=False)
+        answered = zip(self._items, reply.results, strict=False)
         self.results = [self._result(r) for each, r in answered if not isinstance(each, Standing)]
         return self.results
 
@@ -315,26 +282,19 @@ class Transaction(Forgettable):
         self.is_used = True
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:
         if exc is None:
             await self.commit()
 
     def _result(self, result: MultiResult) -> str | Stat | None:
         reply: Any = result.reply
         if isinstance(reply, CreateReply | Create2Reply):
-            return self._user_path(reply.path)
+            return self._calls.user_path(reply.path)
         return Stat.of(reply.stat) if isinstance(reply, SetDataReply) else None
 
 
 # Batches.
 
-
-Result = TypeVar("Result")
 
 READS = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN})
 """These are retried when their reply was lost."""
@@ -387,7 +347,7 @@ class Answer(Pending, Generic[Result]):
             raise
 
 
-class Batch(Forgettable):
+class Batch(Collector[Answer[Any]]):
     """Collects requests until `send`. `async with` sends at the end, unless the body raises.
 
         async with zk.batch() as batch:
@@ -398,40 +358,24 @@ class Batch(Forgettable):
             data = batch.get("/a")
         print([each.result() for each in made], there.result(), names.result())
 
-    `result()` raises the error of a failed request. If the program has dropped the answer, as it
-    does here for `set`, the failure is logged as a warning.
+    The servers execute the requests in order, perhaps with other clients' requests between them. A
+    batch costs the client far less than a task for each request. One failure does not affect the
+    rest: that answer's `result()` raises it. If the program has dropped the answer, as it does here
+    for `set`, the failure is logged as a warning.
     """
 
     forgotten = "nobody has entered this batch, or called send(), so nothing was sent"
 
-    def __init__(self, calls: Calls, full: Paths) -> None:
-        self._calls = calls
-        self._full = full
-        self._user_path = calls.user_path
-        self._answers: list[Answer[Any]] = []
-
-    def _is_empty(self) -> bool:
-        return not self._answers
-
     def get(self, path: str) -> Answer[Znode]:
-        """Read a znode.
-
-        path: the znode.
-        """
+        """Read the znode at `path`."""
         return self._add(OpCode.GET_DATA, GetDataRequest(self._full(path), False), Znode.read)  # noqa: FBT003
 
     def exists(self, path: str) -> Answer[Stat | None]:
-        """Read the Stat of a znode; None when there is none.
-
-        path: the znode.
-        """
+        """Read the Stat of the znode at `path`; None when there is none."""
         return self._add(OpCode.EXISTS, ExistsRequest(self._full(path), False), Stat.read)  # noqa: FBT003
 
     def get_children(self, path: str) -> Answer[list[str]]:
-        """Read the names of children, in any order.
-
-        path: the znode.
-        """
+        """Read the names of the children of `path`, in any order."""
         request = GetChildrenRequest(self._full(path), watch=False)
         return self._add(OpCode.GET_CHILDREN, request, _names)
 
@@ -446,30 +390,19 @@ class Batch(Forgettable):
     ) -> Answer[str]:
         """Create a znode; the result is its path.
 
-        value: its data.
-        acl: its permissions; None: open to everybody.
-        ephemeral: the znode ends with the session.
-        sequence: the servers append a number to its name.
+        See `Client.create` for `value`, `acl`, `ephemeral` and `sequence`.
         """
         flag = create_flag(ephemeral=ephemeral, sequence=sequence, container=False, ttl=False)
-        acls = acls_of(acl)
-        request = CreateRequest(self._full(path, sequence=sequence), value, acls, flag)
+        request = CreateRequest(self._full(path, sequence=sequence), value, acls_of(acl), flag)
         return self._add(OpCode.CREATE, request, self._created)
 
     def set(self, path: str, value: bytes, version: int = -1) -> Answer[Stat]:
-        """Replace the data of a znode, if it has this version.
-
-        path: the znode.
-        value: its data.
-        """
+        """Set `path` to `value` if the znode has this version, -1 for any."""
         request = SetDataRequest(self._full(path), value, version)
         return self._add(OpCode.SET_DATA, request, Stat.read)
 
     def delete(self, path: str, version: int = -1) -> Answer[None]:
-        """Delete a znode, if it has this version.
-
-        path: the znode.
-        """
+        """Delete the znode at `path` if it has this version, -1 for any."""
         return self._add(OpCode.DELETE, DeleteRequest(self._full(path), version), None)
 
     async def send(self) -> None:
@@ -484,7 +417,7 @@ class Batch(Forgettable):
         be sent fails with Away. Raises ValueError for an invalid argument.
         """
         self.is_used = True
-        answers, self._answers = self._answers, []
+        answers, self._items = self._items, []
         await self._exchange(answers)
         failed = [
             (ref(each), copy(each))
@@ -505,22 +438,17 @@ class Batch(Forgettable):
         self.is_used = True
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:
         if exc is None:
             await self.send()
 
     def _add(self, opcode: OpCode, request: object, decode: Decode | None) -> Answer[Any]:
-        answer: Answer[Any] = Answer(opcode, request, decode, self._user_path)
-        self._answers.append(answer)
+        answer: Answer[Any] = Answer(opcode, request, decode, self._calls.user_path)
+        self._items.append(answer)
         return answer
 
     def _created(self, body: bytes) -> str:
-        return self._user_path(jute.decode(CreateReply, body)[0].path)
+        return self._calls.user_path(jute.decode(CreateReply, body)[0].path)
 
 
 def _errors(answer: Answer[Any]) -> Iterator[Exception]:

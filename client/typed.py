@@ -7,10 +7,6 @@
 
     JSON.decode(b'{"host": "a"}', Service)      # Service(host='a', port=80)
 
-    service = zk.typed("/services/api", Service)
-    await service.create(Service("host", 80))
-    await service.update(lambda old: attrs.evolve(old, port=8080))
-
 Decoding is strict. An unknown key is an error, because it may be a misspelling. So are a duplicate
 key, the text "5" for a number, and NaN, which JSON does not have.
 
@@ -28,23 +24,13 @@ from enum import Enum
 from functools import partial
 from inspect import isabstract, isawaitable
 from traceback import walk_tb
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Generic,
-    Literal,
-    TypeVar,
-    cast,
-    get_args,
-    get_origin,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, get_args, get_origin, overload
 
 import attrs
 
-from coord.client import lost_replies
 from coord.client.calls import Calls
 from coord.client.errors import PicklableError, ReplyLost
+from coord.client.lost_replies import LostWrite
 from coord.client.operations import Operations
 from coord.client.recipes import multi, once
 from coord.client.recipes.lines import Lines
@@ -117,12 +103,9 @@ def strict_converter() -> "cattrs.preconf.json.JsonConverter":
     plain(int, (int,))
     plain(float, (int, float))
     converter.register_structure_hook_func(_is_choice, _choose)
-    for concerns, accepted, make in (
-        (_is_many, (list, tuple), None),
-        (_is_mapping, (dict,), partial(_mapping, converter)),
-        (attrs.has, (dict,), partial(_record, converter)),
-    ):
-        _made_of(converter, concerns, accepted, make)
+    _made_of(converter, _is_many, (list, tuple), None)
+    _made_of(converter, _is_mapping, (dict,), partial(_mapping, converter))
+    _made_of(converter, attrs.has, (dict,), partial(_record, converter))
     return converter
 
 
@@ -186,30 +169,21 @@ def _choose(value: object, cls: Any) -> Any:
 
 
 def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
+    """A constructor stops at the first validator that fails. This hook then runs them all."""
     make: Structure = converter.gen_structure_attrs_fromdict(cls)
 
     def structure(value: object, cls: Any) -> Any:
         try:
             return make(value, cls)
         except cattrs.ClassValidationError as error:
-            raise _at_their_fields(error, cls) from None
+            found: list[Exception] = []
+            for each in error.exceptions:
+                made = [frame.f_locals.get("self") for frame, _ in walk_tb(each.__traceback__)]
+                made = [this for this in made if type(this) is (get_origin(cls) or cls)]
+                found += (made and _refusals(made[0])) or [each]
+            raise cattrs.ClassValidationError(error.message, found, cls) from None
 
     return structure
-
-
-def _at_their_fields(
-    error: "cattrs.ClassValidationError", cls: Any
-) -> "cattrs.ClassValidationError":
-    """Return the error with each validator's complaint attached to its field.
-
-    The constructor stops at the first validator that fails, so this runs them all.
-    """
-    found: list[Exception] = []
-    for each in error.exceptions:
-        made = [frame.f_locals.get("self") for frame, _ in walk_tb(each.__traceback__)]
-        made = [this for this in made if type(this) is (get_origin(cls) or cls)]
-        found += (made and _refusals(made[0])) or [each]
-    return cattrs.ClassValidationError(error.message, found, cls)
 
 
 def _refusals(made: Any) -> list[Exception]:
@@ -269,13 +243,9 @@ class Codec:
     """
 
     converter: "cattrs.Converter" = attrs.field(factory=strict_converter)
-    """Converts between objects and dicts or lists."""
     loads: Callable[[bytes], Any] = from_json
-    """Parses bytes into dicts or lists; raises ValueError if it cannot."""
     dumps: Callable[[Any], bytes] = to_json
-    """Serialises dicts or lists into bytes."""
     name: str = "JSON"
-    """The format's name in error messages."""
 
     if not TYPE_CHECKING:
 
@@ -286,10 +256,7 @@ class Codec:
             return object.__getattribute__(self, name)
 
     def decode(self, data: bytes, cls: type[T]) -> T:
-        """Return an object of the class `cls`; raise BadData that lists every problem.
-
-        data: the znode's data.
-        """
+        """Decode `data` to an object of `cls`; raise BadData that lists every problem."""
         try:
             raw = self.loads(data)
         except (ValueError, RecursionError) as error:
@@ -303,10 +270,7 @@ class Codec:
             raise BadData(problems) from error
 
     def encode(self, value: object, cls: Any) -> bytes:
-        """Return the bytes of an object of `cls`; raise ValueError or TypeError for other objects.
-
-        value: the object.
-        """
+        """Encode `value`, an object of `cls`; raise ValueError or TypeError for other objects."""
         kind: Any = get_origin(cls) or cls
         is_exact = (
             attrs.has(kind) or dataclasses.is_dataclass(kind) or kind in (bool, int, float, str)
@@ -370,11 +334,9 @@ class BadConfig(Generic[Settings]):
 class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]):
     """Yields a decoded configuration: at once, and then the latest after each change."""
 
-    def __init__(
-        self, calls: Calls, full: str, path: str, cls: type[Settings], codec: Codec
-    ) -> None:
+    def __init__(self, calls: Calls, full: str, cls: type[Settings], codec: Codec) -> None:
         self._watch = Watch(calls, full)
-        self._named = path
+        self._named = calls.user_path(full)
         self._cls = cls
         self._codec = codec
         self._last_good: Settings | None = None
@@ -422,20 +384,13 @@ class Typed(Generic[T]):
     print((await service.get()).value)
     """
 
-    def __init__(  # noqa: PLR0913
-        self,
-        operations: Operations,
-        calls: Calls,
-        full: str,
-        path: str,
-        cls: type[T],
-        codec: Codec,
-        lines: Lines,
+    def __init__(
+        self, zk: Operations, calls: Calls, full: str, cls: type[T], codec: Codec, lines: Lines
     ) -> None:
-        self._operations = operations
+        self._zk = zk
         self._calls = calls
         self._full = full
-        self._path = path
+        self._path = calls.user_path(full)
         self._cls = cls
         self._codec = codec
         self._lines = lines
@@ -458,16 +413,12 @@ class Typed(Generic[T]):
         makepath: bool = False,
         idempotent: bool = False,
     ) -> Stat:
-        """Create the znode; return its Stat. Raises NodeExists and the other errors of `zk.create`.
+        """Create the znode with the object `value`; return its Stat. Raises NodeExists.
 
-        value: the object.
-        acl: its permissions; None: open to everybody.
-        ephemeral: the znode ends with the session.
-        makepath: create missing ancestors.
-        idempotent: True: it is enough that the znode ends up as you want it, whoever created it.
+        See `Client.create` for `acl`, `ephemeral`, `makepath`, `idempotent` and the other errors.
         """
         data = self._codec.encode(value, self._cls)
-        _, stat = await self._operations.create(
+        _, stat = await self._zk.create(
             self._path,
             data,
             acl,
@@ -485,11 +436,7 @@ class Typed(Generic[T]):
     async def update(self, change: T, since: Found[T], *, guard: Guard | None = ...) -> T: ...
 
     async def update(
-        self,
-        change: Callable[[T], T] | T,
-        since: Found[T] | None = None,
-        *,
-        guard: Guard | None = None,
+        self, change: Any, since: Found[T] | None = None, *, guard: Guard | None = None
     ) -> T:
         """Replace the value by a function's result, or by a given object; return the new value.
 
@@ -512,7 +459,7 @@ class Typed(Generic[T]):
         try:
             while True:
                 found = since or await self.get()
-                value = cast(T, change) if since else cast(Callable[[T], T], change)(found.value)
+                value: T = change if since else change(found.value)
                 if isawaitable(value):  # it runs in another thread, or another loop
                     value = await value
                 try:
@@ -526,14 +473,12 @@ class Typed(Generic[T]):
             turn.leave()
 
     def watch(self) -> ConfigWatch[T]:
-        """Iterate over its states: the value, or BadConfig while it is invalid or missing.
+        """Iterate over its states, as `zk.config` does: the value, or a BadConfig.
 
-            async for state in service.watch():
-                if isinstance(state, Service): ...
-
-        This is the same as `zk.config`.
+        async for state in service.watch():
+            if isinstance(state, Service): ...
         """
-        return ConfigWatch(self._calls, self._full, self._path, self._cls, self._codec)
+        return ConfigWatch(self._calls, self._full, self._cls, self._codec)
 
     async def _replace(
         self, operation: once.Operation, stat: Stat, value: T, *guards: MultiOperation
@@ -548,9 +493,6 @@ class Typed(Generic[T]):
         try:
             await multi.apply(calls, *guards, multi.set_data(self._full, data, stat.version))
         except ReplyLost as lost:
-            done = await lost_replies.replaced(
-                calls, self._full, data, stat.version, lost, idempotent=False
-            )
-            if done is None:
+            if await LostWrite(calls, self._full, lost).set(data, stat.version) is None:
                 raise once.NotDone from lost
         return value

@@ -33,7 +33,7 @@ def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
     earlier = getattr(cancelled, "__notes__", ())
     notes += [each for each in earlier if each.startswith(f"waited for {_REPLY}")]
     if loop.state in (State.AWAY, State.EXPIRED):
-        notes.append(f"no server answered: {loop.why_away}")
+        notes.append(f"no server answered: {loop.servers.why}")
     cancelled.__notes__ = notes
 
 
@@ -47,14 +47,10 @@ def waiting_for(what: str, loop: SessionLoop) -> Iterator[None]:
         raise
 
 
-def reply_to(opcode: OpCode, path: str) -> str:
-    """Say what the sender of a request waits for."""
-    return f"{_REPLY} {opcode.name.lower().rstrip('2')} {path}".rstrip()
-
-
-def awaited(cancelled: BaseException) -> str:
-    """Return the notes of a cancellation in one line; "" where it has none."""
-    return "; ".join(getattr(cancelled, "__notes__", ()))
+def note_request(cancelled: BaseException, opcode: OpCode, sent: object, loop: SessionLoop) -> None:
+    """Note on a cancellation which request it waited for."""
+    path = loop.user_path(getattr(sent, "path", None) or "")
+    note_wait(cancelled, f"{_REPLY} {opcode.name.lower().rstrip('2')} {path}".rstrip(), loop)
 
 
 def with_wait_limit(
@@ -97,7 +93,7 @@ async def _entered_within(
                     await trio.lowlevel.checkpoint()
                 yield value
         except (trio.Cancelled, BaseExceptionGroup) as cancelled:
-            told = awaited(cancelled)
+            told = "; ".join(getattr(cancelled, "__notes__", ()))
             raise
     if limit.cancelled_caught:
         raise trio.WouldBlock(f"{seconds:g} s have passed: {told}".removesuffix(": "))

@@ -8,11 +8,12 @@ order.
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from types import TracebackType
+from itertools import chain
 from typing import Self, TypeVar
 
 import trio
 
+from coord.client.znodes import parent_of
 from coord.frozen import frozen
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
@@ -22,13 +23,10 @@ EVENTS_MAX = 10_000
 
 EVENT_TYPES = frozenset(EventType)
 
+_EXISTENCE = {EventType.NODE_CREATED, EventType.NODE_DELETED}
 _TOLD = {
-    WatcherType.DATA: frozenset(
-        {EventType.NODE_CREATED, EventType.NODE_DELETED, EventType.NODE_DATA_CHANGED}
-    ),
-    WatcherType.CHILDREN: frozenset(
-        {EventType.NODE_CREATED, EventType.NODE_DELETED, EventType.NODE_CHILDREN_CHANGED}
-    ),
+    WatcherType.DATA: {*_EXISTENCE, EventType.NODE_DATA_CHANGED},
+    WatcherType.CHILDREN: {*_EXISTENCE, EventType.NODE_CHILDREN_CHANGED},
 }
 """The events that wake each kind of waiter. A waiter for children also waits for their parent."""
 
@@ -86,8 +84,7 @@ class EventListener:
         self.standing = False
         """Whether the server has the watch now."""
         self.piecemeal = False
-        """Whether one-shot watches below the path replace the persistent watch (servers before
-        3.6)."""
+        """Whether one-time watches below the path replace the persistent one, as before 3.6."""
 
     def concerns(self, change: Change) -> bool:
         """Whether it is an event of this listener."""
@@ -240,11 +237,13 @@ class WatchRegistry:
         only one per znode and connection.
         """
         self._raise_flags(path)
-        for listeners in self._listeners.values():
-            for each in listeners:
-                if each.path == path or (each.piecemeal and each.covers(path)):
-                    each.standing, each.asking = False, None  # a request in flight is void too
-                    each.drop(trio.current_time())
+        for each in self._all_listeners():
+            if each.path == path or (each.piecemeal and each.covers(path)):
+                each.standing, each.asking = False, None  # a request in flight is void too
+                each.drop(trio.current_time())
+
+    def _all_listeners(self) -> Iterator[EventListener]:
+        return chain.from_iterable(self._listeners.values())
 
     def leave(self, who: Waiter | EventListener) -> None:
         """Queue a waiter or listener for removal. Safe to call from a finalizer."""
@@ -280,18 +279,13 @@ class WatchRegistry:
                 listener.push(change)
 
     def interrupt(self, since: float) -> None:
-        """Tell everybody that the connection and all its watches are gone.
-
-        since: when a server was last heard, by Trio's clock.
-        """
+        """Report that the connection and its watches are gone. A server was last heard `since`."""
         self._armed.clear()
-        for waiters in self._waiters.values():
-            for waiter in waiters:
-                waiter.raise_flag()
-        for listeners in self._listeners.values():
-            for listener in listeners:
-                listener.standing, listener.asking = False, None
-                listener.drop(since)
+        for path in self._waiters:
+            self._raise_flags(path)
+        for listener in self._all_listeners():
+            listener.standing, listener.asking = False, None
+            listener.drop(since)
 
     def sweep(self) -> Iterator[tuple[str, WatcherType]]:
         """Remove those that have left; yield the watches that nobody needs any longer."""
@@ -307,17 +301,11 @@ class WatchRegistry:
 
     def _is_needed(self, path: str, kind: WatcherType) -> bool:
         """Whether a watch is still needed. Any waiter may rely on the data watch of `exists`."""
-        waiters = self._waiters.get(path, ())
-        return self._is_listened_to(path) or any(
-            kind in (WatcherType.DATA, w.kind) for w in waiters
+        return (
+            path in self._listeners
+            or any(each.piecemeal and each.covers(path) for each in self._all_listeners())
+            or any(kind in (WatcherType.DATA, each.kind) for each in self._waiters.get(path, ()))
         )
-
-    def _is_listened_to(self, path: str) -> bool:
-        """Whether a listener relies on the watches of a znode."""
-        if path in self._listeners:
-            return True
-        at_all = (each for listeners in self._listeners.values() for each in listeners)
-        return any(each.piecemeal and each.covers(path) for each in at_all)
 
     def _close(self, listener: EventListener) -> Iterator[tuple[str, WatcherType]]:
         if not self._remove(self._listeners, listener):
@@ -341,7 +329,7 @@ class WatchRegistry:
                     yield listener
             if path in ("/", ""):
                 return
-            path = path.rpartition("/")[0] or "/"
+            path = parent_of(path)
 
     @staticmethod
     def _remove(table: dict[str, list[Who]], who: Who) -> bool:
@@ -394,12 +382,7 @@ class WatchSet:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         for waiter in self._waiters.values():
             self._watches.leave(waiter)
         self._waiters.clear()

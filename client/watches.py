@@ -8,7 +8,6 @@ with` around it. The client removes the server's watch soon after. Closing an it
 loop over it in another task or thread.
 """
 
-from types import TracebackType
 from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
@@ -63,12 +62,7 @@ class Iteration(Generic[Item]):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:
         self.stop()
 
     def __del__(self) -> None:
@@ -83,12 +77,10 @@ class Iteration(Generic[Item]):
             self._leave()
 
     async def _next(self) -> Item:
-        """Return the next item."""
         raise NotImplementedError
 
     def _leave(self) -> None:
-        """Unregister from the watch registry."""
-        raise NotImplementedError
+        """Unregister from the watch registry, if there is anything to unregister."""
 
 
 class ZnodeWatch(Iteration[Item | None]):
@@ -162,7 +154,7 @@ class TreeWatch(Iteration[Tree]):
     async def _next(self) -> Tree:
         await self._feed.advance(self._seen)
         self._seen = self._feed.mirror.published
-        return self._feed.tree()
+        return self._feed.mirror.tree()
 
     def _leave(self) -> None:
         self._feed.leave()

@@ -4,7 +4,7 @@ import datetime
 import os
 import struct
 from collections.abc import Iterator, Mapping
-from types import TracebackType
+from operator import attrgetter
 from typing import NamedTuple, Self
 
 from coord.jute import DecodeError
@@ -51,19 +51,7 @@ class Stat(NamedTuple):
     @classmethod
     def of(cls, stat: records.StatRecord) -> "Stat":
         """Convert the wire's record."""
-        return cls(
-            stat.czxid,
-            stat.mzxid,
-            stat.ctime,
-            stat.mtime,
-            stat.version,
-            stat.cversion,
-            stat.aversion,
-            stat.ephemeral_owner,
-            stat.data_length,
-            stat.num_children,
-            stat.pzxid,
-        )
+        return cls._make(_fields_of(stat))
 
     @classmethod
     def read(cls, body: bytes) -> "Stat":
@@ -82,6 +70,10 @@ class Stat(NamedTuple):
     def mtime(self) -> datetime.datetime:
         """Time of the last change of its data, by the leader's clock."""
         return _EPOCH + datetime.timedelta(milliseconds=self.mtime_ms)
+
+
+_fields_of = attrgetter(*(name.removesuffix("_ms") for name in Stat._fields))
+"""The wire's record has the same fields, except that its times lack the unit in their names."""
 
 
 def writing(stat: Stat) -> tuple[int, int, int]:
@@ -145,7 +137,6 @@ class Nodes:
 
     def __init__(self) -> None:
         self.znodes: dict[str, Znode] = {}
-        """By path."""
         self.names: dict[str, set[str]] = {}
         """The names of those children that are here, by the path of the parent; never empty."""
 
@@ -176,7 +167,7 @@ class Nodes:
 class Tree(Mapping[str, Znode]):
     """The znodes of a subtree as they all were at one moment; empty while there is no root.
 
-    A tree is immutable. While you keep one, the next change costs a copy of the whole tree.
+    Its root is "/". It is immutable: while you keep it, the next change copies the whole tree.
 
         with cache.snapshot() as tree:
             primary = tree["/primary"].data
@@ -204,19 +195,11 @@ class Tree(Mapping[str, Znode]):
         return f"<Tree of {len(self)} znodes at zxid {self.zxid:#x}>"
 
     def children(self, path: str = "/") -> list[str]:
-        """Return the names of a znode's children, sorted; of one that is missing, none.
-
-        path: below the root of the tree, which is "/".
-        """
+        """Return the sorted names of the children of `path`; [] if that znode is missing."""
         return sorted(self._nodes.names.get(path, ()))
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, exc_type: object, exc: object, traceback: object) -> None:
         """Do nothing: a tree lives as long as it is referenced."""

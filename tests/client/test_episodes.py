@@ -27,7 +27,7 @@ MAY_DIFFER = {
     "zxid": "grows with each write",
     "_last_ordered_zxid": "grows with each write",
     "_xid": "numbers the requests",
-    "_numbered": "numbers the requests",
+    "_numbers": "numbers the requests",
     "_failed_passes": "reset when the connection is lost, if it has lasted",
     "ServerList._order": "the next server is tried",
     "ServerList._reached": "the next server is tried",
@@ -212,7 +212,7 @@ def test_a_block_keeps_none_of_its_finished_calls(servers):
     with servers.connect() as zk:
         zk.sync()
         zk.get("/")
-        assert [each.body._waits_for for each in threads._inside.get()] == [set(), set()]
+        assert [each.body.errands for each in threads._inside.get()] == [set(), set()]
 
 
 def test_an_item_that_arrives_as_its_task_is_cancelled_comes_again(servers):

@@ -132,14 +132,18 @@ async def test_a_logger_is_told_of_all(fake, caplog):
     async with fake.connect(instruments=[logger]) as zk:
         await zk.create("/a")
     logger.lock_waited("/x", 7, 0.5)
+    logger.lock_held("/x", 7, 2.0)
     logger.lock_lost("/x", 7, "gone")
+    logger.watch(EventType.NODE_DELETED, "/b")
     assert [record.message for record in caplog.records if record.name == "app"] == [
         "connected",
         "#1 CREATE2 /a",
         "#1 done after 0.0 ms",
         "closed",
         "/x is held (token 7) after 0.500 s",
+        "/x is given back (token 7) after 2.000 s",
         "/x is lost (token 7): gone",
+        "NODE_DELETED /b",
     ]
 
 
@@ -196,3 +200,6 @@ async def test_open_telemetry_is_told_of_spans_and_figures(fake):
         ("coord.client.lock_hold", 2.0, {"coord.path": "/x"}),
         ("coord.client.locks_lost", 1, {"coord.path": "/x"}),
     ]
+    instrument.request(call := client.Call(2, OpCode.SYNC, "/"))
+    instrument.reply(call, None, 1.0)
+    assert told[-3:-1] == [("attribute", "coord.given_up", True), ("end",)]

@@ -112,6 +112,59 @@ async def test_a_set_beside_that_of_another(fake, zk, lose, version, theirs, err
         await zk.set("/a", b"2", version)
 
 
+@pytest.mark.parametrize(
+    "options",
+    [{"idempotent": True}, {"version": 1}],
+    ids=["any order will do", "its version has only just come"],
+)
+async def test_a_set_is_sent_again_after_that_of_another(fake, zk, options):
+    await zk.create("/a", b"1")
+    fake.drop_request(SET, lambda: interfere(fake, b"theirs"))
+    assert (await zk.set("/a", b"2", **options)).version == 2
+
+
+async def test_an_idempotent_set_of_a_znode_that_has_gone_says_so(fake, zk):
+    await zk.create("/a", b"1")
+    fake.drop_request(SET, lambda: interfere(fake, None))
+    with pytest.raises(client.NoNode):
+        await zk.set("/a", b"2", idempotent=True)
+
+
+@pytest.mark.parametrize(("idempotent", "error"), [(False, UNKNOWN), (True, None)])
+async def test_a_create_whose_znode_has_gone_again(fake, zk, idempotent, error):
+    fake.drop_reply(CREATE, lambda: interfere(fake, None))
+    assert await outcome(zk.create("/a", idempotent=idempotent)) is error
+    assert ("/a" in fake.tree) is idempotent
+
+
+@pytest.mark.parametrize(
+    ("opcode", "write", "read"),
+    [
+        (SET, lambda zk: zk.set("/a", b"2"), OpCode.GET_DATA),
+        (CREATE, lambda zk: zk.create("/b", idempotent=True), OpCode.GET_DATA),
+        (CREATE, lambda zk: zk.create("/b-", **MARKED), OpCode.GET_CHILDREN2),
+        (OpCode.MULTI, lambda zk: zk.typed("/a", int).update(abs), OpCode.SYNC),
+    ],
+)
+async def test_a_refused_read_decides_nothing(fake, zk, opcode, write, read):
+    await zk.create("/a", b"1", ephemeral=True)
+    fake.drop_reply(opcode, lambda: fake.refuse_next(read, client.ThrottledOp.code))
+    assert await outcome(write(zk)) is UNKNOWN
+
+
+async def test_a_reconfiguration_is_not_repeated(fake, zk):
+    fake.drop_request(OpCode.RECONFIG)
+    assert await outcome(zk.reconfig(leaving="3")) is UNKNOWN
+    assert fake.requests[OpCode.RECONFIG] == 1
+
+
+async def test_watches_are_removed_by_the_loss_itself(fake, zk):
+    await zk.add_watch("/a")
+    fake.drop_request(OpCode.REMOVE_WATCHES)
+    await zk.remove_watches("/a")
+    assert not await zk.check_watches("/a")
+
+
 @pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.CREATE2])
 @pytest.mark.parametrize("theirs", [b"theirs", None])
 async def test_a_put_undoes_nothing_that_came_after_it(fake, zk, opcode, theirs):

@@ -132,9 +132,9 @@ async def test_a_login_refuses_a_server_that_does_not_know_the_password():
 async def test_a_connection_that_has_lasted_resets_the_backoff():
     servers = ServerList((("a", 1),), trio.open_tcp_stream)
     assert servers.failed("refused")
-    assert servers.patience == 2 * ATTEMPT_SECONDS
+    assert servers.patience(session_timeout=60) == 2 * ATTEMPT_SECONDS
     servers.worked()
-    assert servers.patience == ATTEMPT_SECONDS
+    assert servers.patience(session_timeout=60) == ATTEMPT_SECONDS
 
 
 async def test_an_expired_client_says_why_it_has_no_new_session(fake, zk):

@@ -8,11 +8,18 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from coord import client, jute
 from coord.client.config import ClientConfig
-from coord.client.connection import OUTBOX_BYTES_MAX, Pending, SessionConnection, attach
+from coord.client.connection import (
+    OUTBOX_BYTES_MAX,
+    ConnectionBroken,
+    Pending,
+    SessionConnection,
+    attach,
+    attach_read_only,
+)
 from coord.client.errors import ReplyLost
 from coord.client.session import Proofs, Session
 from coord.wire.connection import ServerConnection
-from coord.wire.frames import encode_frame, encode_reply
+from coord.wire.frames import encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import DeleteRequest, GetDataRequest, SetDataRequest, SyncRequest
@@ -131,7 +138,7 @@ def greeting():
 async def attached(autojump_clock):
     connection, theirs = dialled()
     await theirs.send_all(greeting())
-    await connection.greet(HELLO)
+    await connection.greet(None, ClientConfig("one:1"))
     connection.session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
     return connection, theirs
 
@@ -183,6 +190,37 @@ async def test_a_greeting_proves_what_was_when_it_was_made(autojump_clock, is_ne
         nursery.start_soon(answer_later)
         session = await attach(connection, session, ClientConfig("one:1"), trio.current_time)
     assert (session.proofs.heard, session.proofs.ordered) == (1.0, 1.0)
+
+
+async def test_an_event_that_comes_with_the_greeting_is_not_lost(autojump_clock):
+    (ours, theirs), events = memory_stream_pair(), []
+    connection = SessionConnection(ours, 3, 10, trio.current_time, events.append, lambda: None)
+    await theirs.send_all(greeting() + encode_notification(1, b"/a", 7))
+    await theirs.send_eof()
+    connection.session = await attach(connection, None, ClientConfig("one:1"), trio.current_time)
+    await connection.run()
+    assert [each.event.path for each in events] == ["/a"]
+
+
+async def test_a_greeting_without_a_timeout_gives_no_session():
+    connection, theirs = dialled()
+    await theirs.send_all(encode_frame(jute.encode(ConnectResponse(0, 0, 0, bytes(16)))))
+    with pytest.raises(ConnectionBroken, match="gives no session"):
+        await attach(connection, None, ClientConfig("one:1"), trio.current_time)
+
+
+async def test_a_server_with_a_quorum_is_not_used_as_a_read_only_one():
+    connection, theirs = dialled()
+    await theirs.send_all(greeting())
+    with pytest.raises(ConnectionBroken, match="not read-only"):
+        await attach_read_only(connection, ClientConfig("one:1"), trio.current_time)
+
+
+async def test_a_write_that_meets_a_moved_session_runs_on_the_next_connection(fake, zk):
+    session = zk.session
+    fake.refuse_next(OpCode.CREATE2, client.SessionMoved.code)
+    assert await zk.create("/a") == "/a"
+    assert (zk.session, session.ended, fake.requests[OpCode.CREATE_SESSION]) == (session, None, 2)
 
 
 @pytest.mark.parametrize("replies", [1, 10], ids=["a long reply", "many replies"])

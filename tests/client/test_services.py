@@ -84,6 +84,16 @@ async def test_the_name_is_looked_up_anew_when_no_server_answers(fake, names):
         assert fake.dialled[-1] == 7
 
 
+async def test_the_last_servers_are_kept_while_the_dns_fails(names, monkeypatch):
+    async def refuse(*arguments, **options):
+        raise OSError("no route")
+
+    found = await SrvRecords(NAME).look_up()
+    monkeypatch.setattr(dns.asyncresolver.Resolver, "resolve", refuse)
+    records = SrvRecords(NAME)
+    assert (await records.look_up(), records.why) == (found, f"{NAME}: no route")
+
+
 def test_status_asks_the_servers_of_a_service(names):
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))

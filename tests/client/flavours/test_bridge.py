@@ -1,0 +1,183 @@
+"""The bridge's rare paths: reads without a task, proxies, late callbacks, the process's end."""
+
+import asyncio
+import pickle
+import sys
+import threading
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+from outcome import Value
+
+from coord import client
+from coord.client import asyncio_tasks, blocking, ending, testing, threads
+from coord.client.askers import ThreadAsker
+from coord.client.bridge import Visit
+from coord.wire.numbers import OpCode
+
+
+@pytest.fixture
+def servers():
+    with blocking.entered(testing.ensemble(replicas=1)) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture
+def zk(servers):
+    """It has no instrument, so its reads need no task."""
+    reach = servers._target.open_stream
+    with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
+        yield connected
+
+
+@pytest.fixture
+def ended(zk):
+    """A hold whose block has ended, as the Trio thread has it."""
+    with zk.lock("/ended") as held:
+        return held._target
+
+
+def test_a_read_whose_reply_is_lost_is_repeated(servers, zk):
+    zk.put("/read", b"1")
+    servers.drop_next_reply(opcode=OpCode.GET_DATA)
+    assert zk.get("/read").data == b"1"
+
+
+def test_a_read_without_a_reply_ends_at_the_time_limit_and_says_what_it_was(servers, zk):
+    servers.ignore_next_request(opcode=OpCode.EXISTS)
+    with pytest.raises(TimeoutError, match="a server to answer exists /a"), blocking.fail_after(0):
+        zk.exists("/a")
+    servers.disconnect()
+
+
+def test_a_read_that_cannot_be_encoded_raises_in_its_caller(zk):
+    with pytest.raises(ValueError, match="surrogate"):
+        zk.get("/\udc80")
+
+
+def test_a_call_from_the_clients_thread_does_not_wait_for_itself(zk):
+    with pytest.raises(RuntimeError, match="runs in the clients' thread"):
+        zk._thread.ask(zk.sync)
+
+
+def test_a_proxy_shows_its_object_but_not_its_private_names_and_stays_in_its_process(zk):
+    assert (repr(zk), hasattr(zk, "_calls")) == (repr(zk._target), False)
+    with pytest.raises(TypeError, match="a Client stays in its process"):
+        pickle.dumps(zk)
+
+
+def test_a_closed_iteration_ends_a_loop(zk):
+    (states := zk.watch("/a")).close()
+    assert list(states) == []
+
+
+def test_an_error_in_a_synchronous_block_reaches_it_and_the_caller(zk):
+    with zk.member("/web", client.Instance("a:1").encode(), name="a"):
+        with zk.discover("/web", eject_after=1) as web:
+            with pytest.raises(OSError, match="down"), web.using() as instance:
+                raise OSError("down")
+            assert web.is_ejected(instance)
+
+
+@pytest.mark.parametrize("flavour", [threads.THREADS, asyncio_tasks.ASYNCIO])
+def test_a_plain_callback_beside_a_block_returns_its_result(flavour):
+    async def main():
+        return flavour.beside(abs)(-7)
+
+    assert asyncio.run(main()) == 7
+
+
+@pytest.mark.parametrize("kind", [threads.ThreadBody, asyncio_tasks.TaskBody])
+def test_a_callback_does_not_begin_with_a_hold_that_has_ended(zk, ended, kind):
+    inside, given = kind(zk._thread), []
+    if (running := inside.run(given.append, (ended,))) is not None:
+        asyncio.run(running)
+    assert (given, type(inside.body._end.error)) == ([], client.LockLost)
+
+
+def test_a_body_that_had_to_end_before_it_began_is_cancelled(zk):
+    async def main():
+        inside = asyncio_tasks.TaskBody(zk._thread)
+        inside.body.is_over = True
+        inside.begin(None)
+        with pytest.raises(asyncio.CancelledError):
+            await asyncio.sleep(0)
+        inside.end(Value(None))
+
+    asyncio.run(main())
+
+
+def test_a_callback_for_a_closed_loop_is_refused(zk):
+    async def main():
+        return asyncio_tasks.Answers()
+
+    body = asyncio_tasks.TaskBody(zk._thread).body
+    asyncio.run(main()).put(Visit(pytest.fail, body))
+    assert body.has_ended
+
+
+def test_a_block_of_asyncio_that_is_left_twice_ends_once(servers):
+    async def main():
+        async with client.asyncio.entered(servers._target.connect()) as zk:
+            async with (lock := zk.lock("/twice")):
+                pass
+            return await lock.__aexit__(None, None, None)
+
+    assert asyncio.run(main()) is False
+
+
+def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
+    here, other = threading.current_thread(), threading.Thread()
+    holders = [ThreadAsker(here), ThreadAsker(other), ThreadAsker(here, identity=object())]
+    assert [ThreadAsker(here).stops(each) for each in holders] == [True, False, False]
+    assert ThreadAsker(None).describe() == "a block that was left open"
+
+
+# The end of the process.
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_block"), [(Visit(pytest.fail, None), False), (Value("held"), True)]
+)
+def test_a_thread_that_has_paused_at_exit_begins_no_body(monkeypatch, answer, is_block):
+    monkeypatch.setattr(threads, "_pause_at_exit", lambda give_up: True)
+    (answers := threads.Answers()).put(answer)
+    with pytest.raises(client.ClientClosed, match="the process ends"):
+        threads._wait(answers, list, list, is_block=is_block)
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_block"), [(Visit(pytest.fail, None), False), (Value("held"), True)]
+)
+def test_a_task_that_has_paused_at_exit_begins_no_body(monkeypatch, answer, is_block):
+    async def main():
+        (answers := asyncio_tasks.Answers()).put(answer)
+        await asyncio_tasks._wait(answers, list, answers, is_block=is_block)
+
+    monkeypatch.setattr(asyncio_tasks, "_pause_at_exit", lambda give_up: asyncio.sleep(0, True))
+    with pytest.raises(client.ClientClosed, match="the process ends"):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("error", "is_printed"),
+    [
+        (client.ClientClosed(), False),
+        (ExceptionGroup("", [client.LockLost("/a", 1, "ended")]), False),
+        (ExceptionGroup("", [client.ClientClosed(), KeyError()]), True),
+    ],
+)
+def test_at_exit_only_unexpected_errors_of_threads_are_printed(error, is_printed):
+    printed = []
+    ending._hush(printed.append, SimpleNamespace(exc_value=error))
+    assert bool(printed) is is_printed
+
+
+def test_the_ending_thread_runs_each_callback_even_if_one_fails(monkeypatch):
+    process, calls = ending.ProcessClients(), []
+    monkeypatch.setattr(sys, "excepthook", lambda kind, *rest: calls.append(kind))
+    for news in ({}.popitem, partial(calls.append, "second"), set()):
+        process.news.put(news)
+    process._await_bodies(clients=1)
+    assert calls == [KeyError, "second"]
