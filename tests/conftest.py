@@ -26,12 +26,19 @@ if not os.environ.get("COORD_TEST_COMPILED"):
     run_sources()  # all tests run these, unless the compiled modules themselves are tested
     EXAMPLES = 40
 
-# No deadline: a machine that stands still is no fault. Each run draws other examples.
-hypothesis.settings.register_profile("suite", deadline=None, max_examples=EXAMPLES, print_blob=True)
+hypothesis.settings.register_profile(
+    "suite",
+    deadline=None,  # a machine that stands still is no fault
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    max_examples=EXAMPLES,
+    print_blob=True,
+)
 hypothesis.settings.load_profile("suite")
 
 pytest_plugins = [
     "coord.client.testing.pytest_plugin",
+    "tests.plugins.stalls",
+    "tests.plugins.chance",
     "tests.plugins.leaks",
     "tests.plugins.hangs",
     "tests.plugins.skips",

@@ -5,6 +5,7 @@ import time
 import trio
 
 from coord import clock
+from tests.plugins.stalls import SystemClock
 
 
 def test_trios_time_neither_jumps_nor_freezes_once_it_is_steady(monkeypatch):
@@ -15,4 +16,4 @@ def test_trios_time_neither_jumps_nor_freezes_once_it_is_steady(monkeypatch):
             patch.setattr(time, "perf_counter", lambda: 0.0)
             assert 0 <= trio.current_time() - before < 60
 
-    trio.run(main)
+    trio.run(main, clock=SystemClock())

@@ -1,21 +1,35 @@
-"""A hang, a leak and a needless skip each fail their test, and the run goes on."""
+"""A hang, a leak and a needless skip each fail their test. Stalls and chance fail none."""
 
 import sys
 from xml.etree import ElementTree as ET
 
 import pytest
+import trio
 
-from tests.ensemble.commands import run
+from coord.clock import monotonic
+from tests.ensemble.commands import run, run_python
+from tests.plugins import stalls
 
 TESTS = """
 import signal, subprocess, sys, threading, time
-import freezegun, pytest, trio
+import freezegun, pytest, trio.testing
 
-SLEEPER = [sys.executable, "-c", "import time; time.sleep(300)"]
-short = pytest.mark.timeout(1)
+short = pytest.mark.timeout(200)
 cleaned = []
 
+def ring():  # lets the time limit pass now, if one is set
+    left, interval = signal.getitimer(signal.ITIMER_REAL)
+    assert 0 < left <= 200
+    signal.setitimer(signal.ITIMER_REAL, 0.001, interval)
+
+def sleeper():
+    program = "import time; print(flush=True); time.sleep(300)"
+    process = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE)
+    process.stdout.readline()
+    return process
+
 def stuck():
+    ring()
     threading.Event().wait()
 
 async def stuck_task():
@@ -52,7 +66,7 @@ def test_caught():
     with pytest.raises(BaseException):
         stuck()
 
-@pytest.mark.timeout(3)
+@short
 def test_frozen():
     with freezegun.freeze_time("2020-01-01"):
         stuck()
@@ -65,23 +79,31 @@ def test_thread():
 
 @short
 def test_process():
-    subprocess.run(SLEEPER)
+    with sleeper() as process:
+        try:
+            ring()
+            process.wait()
+        finally:
+            process.kill()
 
 @short
 async def test_task(nursery, autojump_clock):
     nursery.start_soon(stuck_task)
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM):
+        await trio.testing.wait_all_tasks_blocked()
+        ring()
         await trio.sleep_forever()
 
 @short
 async def test_spinning():
+    ring()
     while True: pass
 
 def test_leaves_a_thread():
-    threading.Thread(target=stuck, name="forgotten", daemon=True).start()
+    threading.Thread(target=threading.Event().wait, name="forgotten", daemon=True).start()
 
 def test_leaves_a_process():
-    cleaned.append(subprocess.Popen(SLEEPER))
+    cleaned.append(sleeper())
 
 def test_lacks_a_program():
     pytest.skip("spin is not installed")
@@ -91,7 +113,7 @@ def test_lacks_a_right():
 
 @pytest.fixture(scope="module")
 def server():
-    with subprocess.Popen(SLEEPER) as process:
+    with sleeper() as process:
         yield
         process.kill()
 
@@ -152,3 +174,46 @@ def test_only_a_limit_of_the_machine_excuses_a_skip(failures):
 
 def test_the_run_goes_on_after_tasks_have_cleaned_up_and_processes_were_killed(failures):
     assert failures["shares"] == failures["last"] == ""
+
+
+async def test_trios_clock_counts_a_stall_as_one_step(monkeypatch):
+    before = trio.current_time()
+    monkeypatch.setattr(stalls, "monotonic", lambda: monotonic() + 60)
+    assert trio.current_time() - before == pytest.approx(stalls.STEP_S)
+
+
+DRAWS = """
+import os, random, secrets, sys
+import hypothesis.strategies, pytest, trio
+
+@pytest.mark.trio
+async def test_it():
+    async def note(number):
+        order.append(number)
+
+    order, examples = [], []
+    async with trio.open_nursery() as nursery:
+        for number in range(20):
+            nursery.start_soon(note, number)
+
+    @hypothesis.given(hypothesis.strategies.integers())
+    def draw(number):
+        examples.append(number)
+
+    draw()
+    for each in order, examples, random.random(), os.urandom(8), secrets.token_hex(), hash("a"):
+        print("drawn", each, file=sys.stderr)
+"""
+
+
+def test_a_seed_decides_all_that_a_test_draws(tmp_path):
+    def drawn(seed):
+        plugins = ("-ptests.plugins.chance", "-pcoord.client.testing.pytest_plugin")
+        options = ("-n1", "-rP", f"--seed={seed}")
+        said = run_python("-m", "pytest", *plugins, *options, folder=tmp_path)
+        return [line for line in said.splitlines() if line.startswith("drawn")]
+
+    (tmp_path / "test_it.py").write_text(DRAWS)
+    first, again, other = drawn(1), drawn(1), drawn(2)
+    assert first == again
+    assert [one != another for one, another in zip(first, other, strict=True)] == [True] * 6

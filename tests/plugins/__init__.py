@@ -1,1 +1,1 @@
-"""Plugins of pytest that watch every test: for hangs, for leaks and for skips."""
+"""Plugins of pytest that make every test repeatable, and watch it for hangs, leaks and skips."""
