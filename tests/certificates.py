@@ -1,7 +1,9 @@
 """Certificates for tests: authorities, and what they sign, as files."""
 
 import datetime
+import os
 import ssl
+import time
 from pathlib import Path
 
 import trustme
@@ -32,6 +34,8 @@ class Authority:
         certificate, key = self._folder / f"{name}.pem", self._folder / f"{name}.key"
         certificate.write_bytes(b"".join(part.bytes() for part in made.cert_chain_pems))
         made.private_key_pem.write_to_path(key)
+        for path in (certificate, key):  # the kernel gives writes within some ms the same time
+            os.utime(path, ns=(time.time_ns(),) * 2)
         return certificate, key
 
     def files(self, name: str, *hosts: str, client_auth: str = "need") -> CredentialFiles:

@@ -33,6 +33,7 @@ def look_ups():
 
 @pytest.fixture
 def dns(monkeypatch):
+    names.forget()
     made = HeldResolver()
     monkeypatch.setattr(socket, "getaddrinfo", made.getaddrinfo)
     yield made
@@ -69,9 +70,9 @@ def test_a_look_up_that_hangs_has_one_daemon_thread_and_counts_when_it_ends(dns,
     dns.means = "10.0.0.2"
     assert {look_up("zk") for _ in range(50)} == {("10.0.0.1",)}
     thread = look_ups()[-1]
-    assert (dns.asked, thread.daemon) == (2, True)
     dns.answers.set()
     thread.join()
+    assert (dns.asked, thread.daemon) == (2, True)
     dns.answers.clear()
     assert look_up("zk") == ("10.0.0.2",)
 
@@ -94,7 +95,7 @@ def test_a_recalled_address_counts_only_without_an_answer(dns, monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"zk": 1}', '{"zk": []}', '{"zk": "10.0.0.1"}', "\0ä"])
-def test_a_damaged_file_of_addresses_is_passed_over(tmp_path, text):
+def test_a_damaged_file_of_addresses_is_passed_over(dns, tmp_path, text):
     (tmp_path / ADDRESSES).write_text(text)
     names.recall(stored_addresses(tmp_path))
     assert not names.is_known("zk")

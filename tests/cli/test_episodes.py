@@ -15,6 +15,7 @@ from coord.cli.hold import Holding, Wanted
 from coord.cli.reconfiguration import ReconfigError
 from coord.cli.stderr import StandardError
 from coord.cli.watch import Watching
+from coord.client import testing
 from coord.wire.address import Address
 from coord.wire.errors import BadArguments
 from tests.cli.test_shell import fake, outcome, shell
@@ -98,9 +99,10 @@ async def test_watch_keeps_nothing_of_a_command_that_has_ended():
     await twice_async(watching, lambda watching: watching._handle(None))
 
 
-async def test_lock_keeps_nothing_of_a_command_that_has_ended(servers):
+async def test_lock_keeps_nothing_of_a_command_that_has_ended():
+    """In real time: a clock that jumps would not wait for the command."""
     wanted = Wanted("lock", "COORD_LOCK", "one:1", "/a", ["true"], "me", "coord", True, None)
-    async with servers.connect() as zk:
+    async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:
         times = {"_deadline": "a clock", "_grace_s": "from the session"}
         await twice_async(Holding(wanted), lambda holding: holding._work(zk), may_differ=times)
         assert await zk.get_ephemerals("/") == []

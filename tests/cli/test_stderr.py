@@ -56,6 +56,9 @@ def test_whatever_somebody_says_stays_in_its_line(said, shown):
     assert TextLine().format(record(20, "%s", said)).endswith(f"INFO {shown}")
 
 
+PATIENT = "from coord.cli import stderr; stderr.LAST_LINES_S = 60"
+"""A program that begins with this waits for its last lines also on a slow machine."""
+
 PROGRAM = f"""
 import logging
 from coord.cli.stderr import logging_to_stderr
@@ -88,7 +91,7 @@ def test_systemds_journal_learns_the_level_of_a_line():
 
 
 def test_lines_that_were_lost_are_counted():
-    program = PROGRAM.replace("flush=True)", "flush=True); input()")
+    program = PATIENT + PROGRAM.replace("flush=True)", "flush=True); input()")
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) as process:
         process.stdout.readline()  # all is said by now, and nobody has read it
@@ -110,5 +113,7 @@ with logging_to_stderr("info", "text"):
         pass
     os.dup2(log, 2)
 """
-    done = subprocess.run([sys.executable, "-c", program], stderr=subprocess.PIPE, check=True)
+    done = subprocess.run(
+        [sys.executable, "-c", PATIENT + program], capture_output=True, check=True
+    )
     assert done.stderr.endswith(b"INFO the disk is full\n")

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 import trio.testing
-from trio._core import _run
 
 from coord import client
 from tests.client.fake import Fake, fake_ensemble
@@ -24,8 +23,14 @@ from tests.ensemble.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, Zo
 PATIENCE_SECONDS = 300
 """On the clock that jumps: a test that hangs fails in no time."""
 
+THREADS_GRACE_SECONDS = 0.005
+"""The real time without work before the clock jumps: a thread that was answered comes back."""
+
 TICK_MS = 2000
 """So sessions last as long as `tests.client.hand` asks for: 20 ticks."""
+
+SESSION_SECONDS = 40
+"""For clients of real servers, so that a session outlasts a stall of the machine."""
 
 MET = "servers"
 """The property of a test that has met the servers asked for."""
@@ -94,14 +99,14 @@ def autojump_clock(request) -> trio.testing.MockClock:
 
 
 @pytest.fixture
-def repeatable(monkeypatch) -> None:
-    """Let a seed decide in which order tasks run: see `tests.client.mishaps.make_repeatable`."""
-    monkeypatch.setattr(_run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+def beside_threads(autojump_clock) -> None:
+    """For a test with threads. The clock jumps on while a thread is slow, so no limit is set."""
+    autojump_clock.autojump_threshold = THREADS_GRACE_SECONDS
 
 
 @pytest.fixture
 async def fake(request, autojump_clock) -> AsyncIterator[Fake | Relay]:
-    with trio.fail_after(PATIENCE_SECONDS):
+    with trio.fail_after(inf if "beside_threads" in request.fixturenames else PATIENCE_SECONDS):
         if (servers := behind_fake(request)) is not None:
             async with relayed(servers, autojump_clock) as relay:
                 yield relay
@@ -153,7 +158,7 @@ def real_server(request, tmp_path_factory) -> Iterator[ProcessEnsemble | None]:
 def hosts(real_server) -> Iterator[str]:
     """A connection string with an empty chroot for this test alone."""
     chroot = f"/test-{uuid.uuid4().hex}"
-    with client.blocking.connect(real_server.hosts) as root:
+    with client.blocking.connect(real_server.hosts, session_timeout=SESSION_SECONDS) as root:
         root.create(chroot)
         yield real_server.hosts + chroot
         root.delete(chroot, recursive=True)

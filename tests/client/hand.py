@@ -10,10 +10,14 @@ from typing import Any, NoReturn
 from tests.client.tree import TIMEOUT_MS, Znodes
 from tests.ensemble import frames
 from tests.ensemble.probe import ClosedError, Probe, RawReply, ResumableSession, remove_tree
+from tests.ensemble.processes import PATIENCE_S
 from tests.ensemble.servers import ProcessEnsemble
 
 SPUR_SECONDS = 0.25
 """A reply takes some milliseconds."""
+
+SPURS = int(PATIENCE_S / SPUR_SECONDS)
+"""After so many the server will not answer."""
 
 
 class OnlyTheFakeError(Exception):
@@ -37,7 +41,7 @@ class PatientProbe(Probe):
 
     def reply_to(self, xid: int) -> RawReply:
         self.socket.settimeout(SPUR_SECONDS)
-        for _ in range(40):
+        for _ in range(SPURS):
             with suppress(TimeoutError):
                 return super().reply_to(xid)
             self._spur()

@@ -10,6 +10,8 @@ test has asked for. The clock moves only while nothing is under way (see `Pace`)
 Whatever no server can be told to do raises OnlyTheFakeError, and the test is skipped.
 """
 
+import os
+import struct
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -26,7 +28,7 @@ from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_f
 from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse
 from tests.client.fake import StagedEnsemble, StagedMishap, StagedSession
-from tests.client.hand import SPUR_SECONDS, RealZnodes, only_the_fake
+from tests.client.hand import SPUR_SECONDS, SPURS, RealZnodes, only_the_fake
 from tests.client.tree import TIMEOUT_MS
 from tests.client.waiting import UNTIL_QUIET
 from tests.ensemble.probe import RefusedError, ResumableSession
@@ -34,6 +36,8 @@ from tests.ensemble.servers import ProcessEnsemble
 
 REPLY_BYTES_MAX = (1 << 31) - 1
 """How long they may be is for the client to judge."""
+PING = encode_frame(struct.pack(">ii", Xid.PING, OpCode.PING))
+
 HANG_UP = (trio.BrokenResourceError, trio.ClosedResourceError, FrameError)
 
 
@@ -55,6 +59,8 @@ class Asked:
     hangs_up: bool = False
     """Whether the connection breaks when it has been answered."""
     mishap: StagedMishap | None = None
+    is_relays: bool = False
+    """Whether the relay itself has asked, so that the client gets no reply."""
 
 
 @attrs.define(eq=False)
@@ -77,6 +83,12 @@ class RelayedConnection:
         self.stream.send_stream.close()
         self.stream.receive_stream.close()
         self._scope.cancel()
+
+    def ping(self) -> None:
+        """Send a ping of the relay. Its reply comes after each event that the server has queued."""
+        self.asked.append(Asked(Xid.PING, OpCode.PING, is_relays=True))
+        with suppress(OSError):  # `_down` notices the end, too
+            os.write(self.upstream.socket.fileno(), PING)
 
     async def serve(self) -> None:
         with self._scope:
@@ -167,6 +179,9 @@ class RelayedConnection:
         if asked.opcode in ORDERED or asked.opcode == OpCode.CLOSE_SESSION:
             self.relay.tree.level()
         self.asked.remove(asked)
+        if asked.is_relays:
+            await self._answer()
+            return
         if asked.opcode == OpCode.CLOSE_SESSION and self.session is not None:
             self.relay.sessions.pop(self.session.id, None)
         if asked.mishap is not None:
@@ -288,10 +303,7 @@ class Relay(StagedEnsemble):
 # The clock.
 
 QUIET_SECONDS = 0.003
-"""Real time without a byte: what a server has sent arrives sooner."""
-
-SPURS = 12
-"""After so many the server will not answer, and the clock goes on."""
+"""The real time without work before the servers are asked whether they have more to say."""
 
 LONGEST_SECONDS = 3600.0
 """What the clock jumps by where nobody waits for a time."""
@@ -338,6 +350,7 @@ class Pace:
         await event.wait()
 
     async def _quiet(self) -> None:
+        quiet_at = -1  # how much has arrived if nothing comes but the replies to the pings
         while True:
             await trio.testing.wait_all_tasks_blocked(QUIET_SECONDS)
             relay = self._relay
@@ -345,11 +358,13 @@ class Pace:
                 return
             if relay.is_awaited and await _comes_in_time(relay):
                 continue
-            arrived = relay.arrived
-            relay.tree.level()
-            await trio.testing.wait_all_tasks_blocked(QUIET_SECONDS)
-            if relay.arrived == arrived:
+            if relay.is_awaited or relay.arrived == quiet_at:
                 return
+            relay.tree.level()
+            greeted = [each for each in relay.connections if each.session is not None]
+            for connection in greeted:
+                connection.ping()
+            quiet_at = relay.arrived + len(greeted)
 
 
 async def _comes_in_time(relay: Relay) -> bool:

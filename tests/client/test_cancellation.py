@@ -90,7 +90,7 @@ async def test_what_is_held_by_another_is_free_when_that_one_has_left(fake, zk, 
 
 
 @pytest.mark.parametrize(("name", "seed"), [("member", 0), ("claim", 1)])
-async def test_what_background_tasks_hold_is_free_afterwards(repeatable, fake, zk, name, seed):
+async def test_what_background_tasks_hold_is_free_afterwards(fake, zk, name, seed):
     # In different orders of the tasks: the one that watches may not have run at all yet.
     mishaps.make_repeatable(seed)
     case = CASES[name]

@@ -24,8 +24,8 @@ def few_frames():
 
 
 @pytest.mark.parametrize("flavour", ["threads", "asyncio"])
-async def test_missing_ancestors_are_made_in_every_flavour(zk, flavour, autojump_clock):
-    async with way(flavour, autojump_clock) as detour:
+async def test_missing_ancestors_are_made_in_every_flavour(zk, flavour, beside_threads):
+    async with way(flavour) as detour:
         assert await through(detour, zk).create(DEEP, makepath=True) == DEEP
 
 

@@ -225,7 +225,7 @@ def test_an_item_that_arrives_as_its_task_is_cancelled_comes_again(servers):
             first.cancel()
             await asyncio.wait([first])
             assert first.cancelled()
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(60):
                 assert await anext(events) == client.Resynced(gap=False)
 
     asyncio.run(main())
@@ -269,4 +269,4 @@ def test_on_lost_is_called_even_if_the_loss_came_first(servers):
         with pytest.raises(client.LockLost):
             list(zk.watch("/none"))
         held.on_lost(called.set)
-    assert called.wait(5)
+    assert called.wait(60)

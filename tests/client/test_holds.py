@@ -148,9 +148,7 @@ async def test_blocking_code_is_named_when_it_costs_a_hold(autojump_clock, zk, c
 
 
 @kinds
-async def test_a_body_that_goes_on_after_a_loss_is_named(zk, take, caplog, autojump_clock):
-    autojump_clock.autojump_threshold = 0.005  # the body is a thread
-
+async def test_a_body_that_goes_on_after_a_loss_is_named(zk, take, caplog, beside_threads):
     def work():
         trio.from_thread.run_sync(held.lose, "somebody says so")
         compute_until(lambda: "goes on" in caplog.text)

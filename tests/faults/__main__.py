@@ -26,7 +26,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.faults.catalog import ROOT, ListedFault, listed_faults, modules_without_fault
-from tests.faults.trial import CheckoutCopy
+from tests.faults.trial import STARTUP_S, CheckoutCopy
 
 SLOW_CASE = re.compile(r"tests/(ensemble|simulation|exploration|models)/[^[]*\[[\w.-]+\]")
 """The list names one case of such a test. Of other tests it names all cases, which is stabler."""
@@ -52,17 +52,20 @@ def is_below(paths: list[Path], *candidates: Path) -> bool:
     return not paths or any(x.is_relative_to(path.resolve()) for x in candidates for path in paths)
 
 
-def try_fault(copy: CheckoutCopy, fault: ListedFault, passing: set[str]) -> tuple[str, str]:
+def try_fault(
+    copy: CheckoutCopy, fault: ListedFault, passing: set[str], limit_s: float
+) -> tuple[str, str]:
     """Return the verdict and its detail. `passing` holds tests known to pass without a fault."""
     try:
         with copy.with_fault(fault):
             tests = [fault.test] if fault.names_a_test else fault.test.split()
-            outcome, test = copy.run(tests, fault.module)
+            outcome, test = copy.run(tests, fault.module, limit_s)
     except (ValueError, SyntaxError) as error:
         return "ERROR", str(error)
     if outcome in ("passed", "error"):
         return ("SURVIVED", fault.test) if outcome == "passed" else ("ERROR", test)
-    if test not in passing and copy.run([test], fault.module)[0] != "passed":
+    patience_s = max(limit_s, STARTUP_S)
+    if test not in passing and copy.run([test], fault.module, patience_s)[0] != "passed":
         return "ERROR", f"{test} does not pass without the fault"
     passing.add(test)
     if not fault.names_a_test:
@@ -75,10 +78,10 @@ def try_faults(faults: list[ListedFault], options: argparse.Namespace) -> bool:
     passing: set[str] = set()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # end the fork, remove the copy
     with tempfile.TemporaryDirectory(prefix="coord-faults-") as folder:
-        copy = CheckoutCopy(Path(folder), options.seconds)
+        copy = CheckoutCopy(Path(folder))
         for fault in faults:
             copy.output.write_text("")
-            verdict, detail = try_fault(copy, fault, passing)
+            verdict, detail = try_fault(copy, fault, passing, options.seconds)
             verdicts[verdict] += 1
             print(f"{verdict:<8} {fault.module}: {fault.what}\n{'':<8} {detail:.200}", flush=True)
             if options.verbose:

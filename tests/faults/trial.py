@@ -30,7 +30,7 @@ NOT_COPIED = shutil.ignore_patterns(
     ".git", "*venv", ".*_cache", ".hypothesis", "build", "*.so", "compiled.json", "*.egg-info"
 )
 OPTIONS = [
-    *("-x", "-n0", "--assert=plain", "--tb=short", "--hypothesis-seed=0"),
+    *("-x", "-n0", "--assert=plain", "--tb=short"),
     *("-p", "no:cacheprovider", "-o", "tmp_path_retention_policy=none"),
 ]
 MEMORY_BYTES = 3 << 30
@@ -70,10 +70,9 @@ class TrialReporter:
 class CheckoutCopy:
     """The temporary copy, and the runs in it."""
 
-    def __init__(self, folder: Path, limit_s: float) -> None:
+    def __init__(self, folder: Path) -> None:
         self.root = folder.resolve() / "checkout"
         self.output = folder / "output"
-        self._limit_s = limit_s
         self._times = itertools.count(int(time.time()) + 1)
         shutil.copytree(ROOT, self.root, symlinks=True, ignore=NOT_COPIED)
         if (ROOT / ".git").exists():  # some tests unpack an older release
@@ -100,7 +99,7 @@ class CheckoutCopy:
         # Python trusts cached bytecode if the source has the same size and the same second.
         os.utime(path, (second := next(self._times), second))
 
-    def run(self, arguments: list[str], module: str) -> tuple[str, str]:
+    def run(self, arguments: list[str], module: str, limit_s: float) -> tuple[str, str]:
         """Return "passed", "failed" or "hung" with the test's id, or "error" with the cause."""
         ours, theirs = Pipe(duplex=False)
         sys.stdout.flush()
@@ -112,7 +111,7 @@ class CheckoutCopy:
                 os._exit(0)
         theirs.close()
         try:
-            return self._follow(ours)
+            return self._follow(ours, limit_s)
         finally:
             ours.close()
             with suppress(ProcessLookupError, PermissionError):
@@ -136,11 +135,11 @@ class CheckoutCopy:
         pytest.main([*OPTIONS, *arguments], plugins=[reporter])
         sys.stdout.flush()
 
-    def _follow(self, fork: Connection) -> tuple[str, str]:
+    def _follow(self, fork: Connection, limit_s: float) -> tuple[str, str]:
         """Read events until pytest ends: after a failure, fixtures still have to stop servers."""
         outcome, running = ("error", "no test ran, or all were skipped; try --verbose"), ""
         is_decided = False
-        while fork.poll(self._limit_s if running else STARTUP_S):
+        while fork.poll(limit_s if running else STARTUP_S):
             try:
                 event, detail = fork.recv()
             except EOFError:  # the test has killed the process

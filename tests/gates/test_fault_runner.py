@@ -21,19 +21,20 @@ def test_broken():
 FAULTS = [
     ("<=", "< ", "tests/test_limits.py", "found"),
     ("UNUSED = 1", "UNUSED = 2", "tests/test_limits.py::test_child", "SURVIVED"),
-    ("return size", "while size: size", "tests/test_limits.py::test_small", "found"),
     ("UNUSED = 1", "1 / 0", "tests/test_limits.py::test_small", "ERROR"),
     ("LIMIT", "MOST", "tests/test_limits.py::test_small", "ERROR"),
     ("= 3", "= 4", "tests/test_limits.py::test_broken", "ERROR"),
 ]
+HANG = ("return size", "while size: size", "tests/test_limits.py::test_small", "found")
 
 
-def test_only_a_test_that_fails_because_of_the_fault_finds_it(tmp_path):
+def tried(tmp_path, faults, seconds):
+    """Return the exit status, and the tables of the list as they were written."""
     shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=shutil.ignore_patterns("*.toml"))
     tables = [
         f"[[fault]]\nmodule = 'coord/limits.py'\nwhat = ''\nold = {old!r}\nnew = {new!r}\n"
         f"test = {test!r}\n"
-        for old, new, test, _ in FAULTS
+        for old, new, test, _ in faults
     ]
     files = {
         "coord/__init__.py": "",
@@ -45,9 +46,20 @@ def test_only_a_test_that_fails_because_of_the_fault_finds_it(tmp_path):
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
-    done = run(sys.executable, "-m", "tests.faults", "--seconds=5", folder=tmp_path, PYTHONPATH="")
+    command = (sys.executable, "-m", "tests.faults", f"--seconds={seconds}")
+    done = run(*command, folder=tmp_path, PYTHONPATH="")
     verdicts = [line.split()[0] for line in done.stdout.splitlines()[:-1:2]]
-    assert (verdicts, done.returncode) == ([fault[3] for fault in FAULTS], 1), done
+    assert verdicts == [fault[3] for fault in faults], done
     assert (tmp_path / "coord/limits.py").read_text() == MODULE
+    return done.returncode, tables
+
+
+def test_a_hang_finds_a_fault(tmp_path):
+    assert tried(tmp_path, [HANG], seconds=1)[0] == 0
+
+
+def test_only_a_test_that_fails_because_of_the_fault_finds_it(tmp_path):
+    status, tables = tried(tmp_path, FAULTS, seconds=120)
+    assert status == 1
     tables[0] = tables[0].replace("'tests/test_limits.py'", '"tests/test_limits.py::test_child"')
     assert (tmp_path / "tests/faults/limits.toml").read_text() == "".join(tables)

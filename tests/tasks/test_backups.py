@@ -303,7 +303,7 @@ class Mending:
         await self.until(lambda: archive.position.index == self.replica.storage.log.last_index)
 
     async def until(self, is_so):
-        with trio.fail_after(20):
+        with trio.fail_after(60):
             while not is_so():  # noqa: ASYNC110 - files tell no event
                 await trio.sleep(0.01)
 
@@ -331,7 +331,9 @@ def mending(guarded, tmp_path, monkeypatch):
 def spoil(path, at):
     with path.open("r+b") as file:
         file.seek(at)
-        file.write(b"?")
+        (byte,) = file.read(1)
+        file.seek(at)
+        file.write(bytes([byte ^ 0x3F]))
 
 
 HARMS = {

@@ -288,11 +288,11 @@ async def test_clients_that_finish_no_handshake_keep_no_replica_out(tmp_path):
         address = listeners.config.tls_client_address
         clients = (address.host, address.port)
         with socket.create_connection(clients), socket.create_connection(clients):
-            await listeners.serve_until(lambda: listeners.warnings, 5)
+            await listeners.serve_until(lambda: listeners.warnings, 30)
             assert "too many handshakes are under way" in listeners.warnings[0]
             assert listeners.replica.clients.refusal_log.count == 1
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(listeners.serve_until, lambda: listeners.replica.links.ready, 10)
+                nursery.start_soon(listeners.serve_until, lambda: listeners.replica.links.ready, 30)
                 context = contexts(files).peer_dialer
                 member = await trio.to_thread.run_sync(dial, listeners.peer, context)
                 say_hello(member, receiver=1)
@@ -379,4 +379,4 @@ async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(t
 async def test_a_mute_peer_that_answers_at_last_is_no_longer_counted_as_mute(tmp_path):
     async with opened(2, tmp_path) as served, dialled(served):
         served.replica.links.mute.add(1)
-        await served.serve_until(lambda: not served.replica.links.mute, 5)
+        await served.serve_until(lambda: not served.replica.links.mute, 30)

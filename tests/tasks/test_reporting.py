@@ -27,6 +27,12 @@ DIFFERS = (
 )
 
 
+@pytest.fixture(autouse=True)
+def _clock_stands(monkeypatch):
+    """A stall of the machine must not make a trouble last."""
+    monkeypatch.setattr(time, "monotonic", lambda: 1000.0)
+
+
 def config(quorums, peer="p"):
     replicas = [{"id": i, "peer": f"{peer}{i}:1", "client": f"c{i}:1"} for i in (1, 2)]
     return structure({"id": 1, "data_dir": "/d", "quorums": quorums, "replicas": replicas})

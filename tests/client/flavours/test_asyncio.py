@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import threading
 from unittest.mock import AsyncMock
 from weakref import ref
 
@@ -129,14 +130,16 @@ def test_a_body_that_nothing_cancels_is_named(caplog, monkeypatch):
             held.lose("somebody says so")
             with pytest.raises(asyncio.CancelledError):
                 await asyncio.sleep(60)
-            while "goes on" not in caplog.text:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            asyncio.get_running_loop().call_soon(is_waiting.set)
+            await asyncio.to_thread(compute_until, lambda: "goes on" in caplog.text)
 
+    is_waiting, line_of = threading.Event(), standstill.line_of
+    monkeypatch.setattr(standstill, "line_of", lambda each: is_waiting.wait(60) and line_of(each))
     monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0.01)
     with pytest.raises(client.LockLost):
         go_on()
     assert "asyncio.wait_for" in caplog.text
-    assert "await asyncio.sleep(0.01)" in caplog.text
+    assert "await asyncio.to_thread(compute_until" in caplog.text
 
 
 def test_a_body_that_blocks_its_loop_writes_nothing_after_a_loss(caplog, monkeypatch):

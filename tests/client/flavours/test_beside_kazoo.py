@@ -11,6 +11,7 @@ from kazoo.recipe.election import Election
 from kazoo.recipe.lock import Lock, ReadLock, Semaphore, WriteLock
 
 from coord import client
+from tests.client.conftest import SESSION_SECONDS
 from tests.client.waiting import until_contended
 from tests.ensemble.servers import kazoo as connected_kazoo
 
@@ -19,7 +20,7 @@ layouts = pytest.mark.parametrize("layout", ["coord", "kazoo"])
 
 @pytest.fixture
 def kazoo(hosts):
-    with connected_kazoo(hosts) as theirs:
+    with connected_kazoo(hosts, timeout=SESSION_SECONDS) as theirs:
         theirs.ensure_path("/x")  # made by kazoo, as in a migration, it outlives who contends there
         yield theirs
 

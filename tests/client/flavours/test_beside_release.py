@@ -5,7 +5,6 @@ import sys
 import pytest
 import trio
 
-from coord import client
 from tests.client.flavours.obedient import obedient
 from tests.ensemble.upgrade import FIRST_RELEASE, has, unpack
 
@@ -13,7 +12,7 @@ PROGRAM = """
 import client, trio
 
 async def main():
-    async with client.connect(input()) as zk:
+    async with client.connect(input(), session_timeout=40) as zk:
         print("connected", flush=True)
         while hold := await trio.to_thread.run_sync(input):
             try:
@@ -31,14 +30,11 @@ trio.run(main)
 
 
 @pytest.mark.parametrize("revision", [FIRST_RELEASE, "f6cb2d55"])
-def test_one_of_both_is_inside_and_a_queue_is_shared(hosts, tmp_path, revision):
+def test_one_of_both_is_inside_and_a_queue_is_shared(hosts, zk, tmp_path, revision):
     if not has(revision):
         pytest.skip(f"this clone has no history: {revision} is not in it")
     program = [sys.executable, "-c", PROGRAM]
-    with (
-        obedient(program, unpack(revision, tmp_path)) as release,
-        client.blocking.connect(hosts) as zk,
-    ):
+    with obedient(program, unpack(revision, tmp_path)) as release:
         release(hosts)
         for ours, theirs, holders in (
             (lambda **given: zk.lock("/x", b"me", **given), 'lock("/x"', [b"me"]),

@@ -113,7 +113,7 @@ def test_a_body_that_goes_on_after_a_loss_is_named_and_writes_nothing(zk, caplog
         for _ in "12":
             with pytest.raises(client.LockLost) as caught:
                 zk.create("/late")
-    assert "compute_until" in caplog.text
+    assert "compute_until" in caplog.text or "held.lose(" in caplog.text  # where it was then
     assert zk.exists("/late") is None
     assert len(set(map(str, caught.traceback))) == len(caught.traceback)  # only this use
 
@@ -224,7 +224,9 @@ def test_wherever_interrupts_come_the_lock_is_free_afterwards(zk):
             pass
 
 
-def test_nothing_runs_after_a_block_where_python_would_pass_over_an_interrupt(zk):
+def test_nothing_runs_after_a_block_where_python_would_pass_over_an_interrupt(
+    zk, without_collector
+):
     run = []
     with zk.lock("/lock"):
         sys.setprofile(lambda frame, event, _argument: run.append((event, frame.f_code.co_name)))

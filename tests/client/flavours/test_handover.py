@@ -11,7 +11,9 @@ import pytest
 
 from coord import client
 from coord.client import blocking, bridge, standstill, testing
+from coord.clock import monotonic
 from tests.client.flavours.test_asyncio import in_asyncio
+from tests.client.waiting import compute_until
 
 
 @pytest.fixture
@@ -35,8 +37,17 @@ def pool():
 
 
 @pytest.fixture
-def impatient(monkeypatch):
+def named(monkeypatch, caplog):
+    """Gives the warnings so far about a wait. They come after 10 ms."""
     monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0.01)
+    return lambda: [line for line in caplog.messages if " waits for " in line]
+
+
+@pytest.fixture
+def until_named(monkeypatch, named):
+    """The time limit of a thread passes as soon as a wait has been named."""
+    monkeypatch.setattr(client.threads, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(client.threads, "monotonic", lambda: monotonic() + 60 * len(named()))
 
 
 @contextmanager
@@ -99,7 +110,7 @@ def test_the_only_thread_is_refused_whatever_kind_of_block_it_has_open(zk, monke
     monkeypatch.setattr(threading, "enumerate", lambda: [threading.current_thread()])
     with ExitStack() as stack, pytest.raises(RuntimeError, match="would wait for itself"):
         stack.enter_context(zk.lock("/lock"))
-        is_waited_for(zk)
+        is_waited_for(zk, 60)
 
 
 def test_a_time_limit_ends_with_its_block_in_whichever_thread(pool):
@@ -118,30 +129,30 @@ def test_a_block_that_was_passed_on_writes_nothing_after_a_loss(servers, zk, poo
     assert zk.exists("/late") is None
 
 
-def test_a_thread_of_a_pool_that_waits_for_its_parent_is_named(zk, pool, caplog, impatient):
+def test_a_thread_of_a_pool_that_waits_for_its_parent_is_named(zk, pool, named, until_named):
     with zk.lock("/lock"):
-        assert pool.submit(is_waited_for, zk, 0.5).result()
-    (line,) = caplog.messages
+        assert pool.submit(is_waited_for, zk, 60).result()
+    (line,) = named()
     assert line.startswith("the thread pool_0 (at ")
     assert "waits for /lock behind the thread MainThread (at " in line
     assert "pool.submit(is_waited_for" in line
 
 
-def test_a_thread_that_waits_for_a_block_it_left_open_is_named(zk, pool, caplog, impatient):
+def test_a_thread_that_waits_for_a_block_it_left_open_is_named(zk, pool, named, until_named):
     with ExitStack() as stack:
         stack.enter_context(zk.lock("/lock"))
-        assert is_waited_for(zk, 0.5)
-    (line,) = caplog.messages
+        assert is_waited_for(zk, 60)
+    (line,) = named()
     assert line.startswith("the thread MainThread (at ")
     assert "waits for /lock behind a block that it has left open itself" in line
 
 
-def test_requests_that_take_turns_in_a_pool_are_not_named(zk, pool, caplog, impatient):
+def test_requests_that_take_turns_in_a_pool_are_not_named(zk, pool, named):
     pool.submit(Context().run, (block := wrapped(zk)).__enter__).result()
     assert pool.submit(Context().run, is_waited_for, zk, 0.2).result()
     assert is_waited_for(zk, 0.2)
     block.__exit__(None, None, None)
-    assert caplog.messages == []
+    assert named() == []
 
 
 async def is_awaited(zk, seconds=0.05):
@@ -180,15 +191,17 @@ async def test_a_task_that_is_certain_to_wait_for_itself_is_refused(servers, zk)
     other.cancel()
 
 
-def test_a_child_task_that_waits_for_its_parent_is_named(caplog, impatient):
+def test_a_child_task_that_waits_for_its_parent_is_named(named):
     @in_asyncio
     async def parent(servers, zk):
         asyncio.current_task().set_name("parent")
         async with zk.lock("/lock"):
-            assert await asyncio.create_task(is_awaited(zk, 0.5), name="child")
+            child = asyncio.create_task(is_awaited(zk, 60), name="child")
+            await asyncio.to_thread(compute_until, named)
+        assert not await child
 
     parent()
-    (line,) = caplog.messages
+    (line,) = named()
     assert line.startswith("the task child")
     assert "waits for /lock behind the task parent (at " in line
 

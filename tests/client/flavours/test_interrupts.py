@@ -7,7 +7,7 @@ from contextlib import suppress
 from coord.client import bridge
 
 
-def test_an_interrupt_after_any_call_into_c_leaves_no_lock_of_trio_held():
+def test_an_interrupt_after_any_call_into_c_leaves_no_lock_of_trio_held(without_collector):
     def interrupt(_frame, event, _called):
         if event == "c_return" and next(left, None) is None:
             raise KeyboardInterrupt

@@ -18,8 +18,8 @@ zk = conftest.zk  # not the one for threads that other files here have
 
 
 @pytest.fixture(params=["threads", "asyncio"])
-async def taken(request, autojump_clock):
-    async with way(request.param, autojump_clock) as detour:
+async def taken(request, beside_threads):
+    async with way(request.param) as detour:
         yield detour
 
 

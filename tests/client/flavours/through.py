@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import attrs
 import trio
@@ -22,13 +22,6 @@ from coord.client.asyncio_tasks import ASYNCIO
 from coord.client.bridge import HOME, Body, TrioThread, Visit
 from coord.client.remote import Flavour, Remote
 from coord.client.threads import THREADS
-
-if TYPE_CHECKING:
-    from trio.testing import MockClock  # which brings pytest along
-
-
-GRACE_SECONDS = 0.005
-"""So long nothing happens here before the clock jumps: a thread that was answered comes back."""
 
 
 @attrs.frozen(eq=False, kw_only=True)
@@ -94,9 +87,8 @@ class Through:
 
 
 @asynccontextmanager
-async def way(kind: str, clock: "MockClock") -> AsyncIterator[Detour]:
-    """Have what it takes for clients of a kind: "threads" or "asyncio"."""
-    clock.autojump_threshold = GRACE_SECONDS
+async def way(kind: str) -> AsyncIterator[Detour]:
+    """Have what it takes for clients of a kind: "threads" or "asyncio". Use `beside_threads`."""
     async with trio.open_nursery() as nursery:
         thread = ThisThread(trio.lowlevel.current_trio_token(), nursery)
         if kind == "threads":
