@@ -13,7 +13,7 @@ import trio
 from coord.config import load
 from coord.status.admin_pages import Page
 from coord.status.metrics import metrics
-from coord.status.status import status_of
+from coord.status.status import Status
 from coord.tasks.admin import Admin
 from tests.ensemble.commands import run
 from tests.pages import DEPLOYMENT, ROOT
@@ -52,7 +52,7 @@ def expressions(name):
 @pytest.mark.parametrize("name", ["alerts.yaml", "board.json"])
 def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble = ServedEnsemble.led(3)
-    page = metrics(status_of(ensemble[ensemble.leader].replica))
+    page = metrics(Status(ensemble[ensemble.leader].replica))
     there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
     there |= set(re.findall(r"^(\w+)", page, re.MULTILINE))
     named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))

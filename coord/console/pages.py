@@ -165,7 +165,7 @@ class Console:
 
     def _clients(self, status: Status) -> dict[int, Whereabouts]:
         own = {
-            each.session_id: Whereabouts(status.replica_id, each.address, each.received)
+            each.session_id: Whereabouts(status.replica_id, each.address, each.received_count)
             for each in status.connections
             if each.session_id
         }

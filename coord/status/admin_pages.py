@@ -5,17 +5,17 @@ far as coord has a counterpart.
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from typing import Any, Final
 
 import attrs
 
-from coord.consensus.configuration import EnsembleMember
 from coord.operations.slices import SLICE_NAMES
-from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, figures
+from coord.replica.connections import Connection
+from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, extremes, figures
 from coord.status.metrics import metrics
-from coord.status.status import ConnectionStatus, Listing, Status
+from coord.status.status import Listing, Status
 
 JSON: Final = "application/json"
 HTML: Final = "text/html; charset=utf-8"
@@ -29,6 +29,8 @@ PLACES: Final = (
 INDENTED_MAX: Final = 64 << 10
 PATHS_BYTES_MAX: Final = 1 << 20
 """A list of paths is cut off after this many bytes, or after SLICE_NAMES paths."""
+
+Fields = dict[str, Any]
 
 
 @attrs.frozen
@@ -66,18 +68,20 @@ def page(path: str, status: Status) -> Page:
         links = "".join(f'<li><a href="{place}">{what}</a></li>\n' for place, what in PLACES)
         return Page(200, HTML, f"<title>coord</title>\n<ul>\n{links}</ul>\n".encode())
     if path.rstrip("/") == "/commands":
-        links = "".join(f'<a href="/commands/{name}">{name}</a>\n<br/>\n' for name in COMMANDS)
-        return Page(200, HTML, links.encode())
+        lines = (f'<a href="/commands/{name}">{name}</a>\n<br/>\n' for name in sorted(COMMANDS))
+        return Page(200, HTML, "".join(lines).encode())
     if path.startswith("/commands/"):
         return Page(200, JSON, _json(_command(path.removeprefix("/commands/"), status)))
     if path == "/metrics":
         return Page(200, METRICS, metrics(status).encode(errors="replace"))
     if path == "/health":
-        return Page(200 if status.serving else 503, JSON, _json(_health(status)))
+        health = {"serving": status.serving, "mode": status.mode, "missing": status.missing}
+        body = _json({**health, "warnings": status.warnings})
+        return Page(200 if status.serving else 503, JSON, body)
     return Page(404, JSON, _json({"error": "try /console, /commands, /metrics or /health"}))
 
 
-def _json(content: dict[str, Any]) -> bytes:
+def _json(content: Fields) -> bytes:
     """Indent only short answers, because `json` takes ten times as long with an indent."""
     text = json.dumps(content)
     if len(text) <= INDENTED_MAX:
@@ -85,21 +89,20 @@ def _json(content: dict[str, Any]) -> bytes:
     return text.encode() + b"\n"
 
 
-def _command(word: str, status: Status) -> dict[str, Any]:
+def _command(word: str, status: Status) -> Fields:
     """Like ZooKeeper, report errors in the field `error` of a response with status 200."""
     name = ALIASES.get(word, word)
-    command = COMMANDS.get(name)
-    if command is None:
+    if name not in COMMANDS:
         return {"command": word, "error": f"Unknown command: {word}"}
     if status.mode == "looking" and name not in _WITHOUT_LEADER:
         return {"command": name, "error": NOT_SERVING.strip()}
-    return {**command(status), "command": name, "error": None}
+    return {**COMMANDS[name](status), "command": name, "error": None}
 
 
-def _configuration(status: Status) -> dict[str, Any]:
+def _configuration(status: Status) -> Fields:
     return {
         _snake_case(key): int(value) if value.isdecimal() else value
-        for key, value in status.settings
+        for key, value in status.server.settings
     }
 
 
@@ -107,32 +110,48 @@ def _snake_case(name: str) -> str:
     return "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in name)
 
 
-def _connections(status: Status) -> dict[str, Any]:
-    connections = list(status.connections)
-    return {
-        "connections": [_connection(item) for item in connections if not item.is_secure],
-        "secure_connections": [_connection(item) for item in connections if item.is_secure],
-    }
+def _connections(status: Status) -> Fields:
+    found: Fields = {"connections": [], "secure_connections": []}
+    for each in status.connections:
+        kind = "secure_connections" if each.transport.is_secure else "connections"
+        found[kind].append(_connection(each))
+    return found
 
 
-def _connection(connection: ConnectionStatus) -> dict[str, Any]:
+def _connection(connection: Connection) -> Fields:
     return {
         "remote_socket_address": connection.address,
-        "outstanding_requests": connection.queued,
-        "packets_received": connection.received,
-        "packets_sent": connection.sent,
+        "outstanding_requests": len(connection.queue),
+        "packets_received": connection.received_count,
+        "packets_sent": connection.sent_count,
         "session_id": f"0x{connection.session_id:x}",
         "session_timeout": connection.timeout_ms,
-        "last_operation": connection.last_opcode,
+        "last_operation": connection.last_operation,
     }
 
 
-def _dump(status: Status) -> dict[str, Any]:
+def _dump(status: Status) -> Fields:
     pairs, is_cut_off = _first(status.ephemerals())
-    owned: dict[str, list[str]] = {}
-    for session, path in pairs:
-        owned.setdefault(f"0x{session:x}", []).append(path)
+    owned = _grouped((f"0x{session:x}", path) for session, path in pairs)
     return {"session_id_to_ephemeral_paths": owned, "is_cut_off": is_cut_off}
+
+
+def _watches(status: Status) -> Fields:
+    pairs, is_cut_off = _first(status.watched())
+    return {"session_id_to_watched_paths": _grouped(pairs), "is_cut_off": is_cut_off}
+
+
+def _watches_by_path(status: Status) -> Fields:
+    pairs, is_cut_off = _first(status.watched())
+    watching = _grouped((path, session) for session, path in pairs)
+    return {"path_to_session_ids": watching, "is_cut_off": is_cut_off}
+
+
+def _grouped(pairs: Iterable[tuple[object, object]]) -> dict[object, list[object]]:
+    groups: dict[object, list[object]] = {}
+    for key, value in pairs:
+        groups.setdefault(key, []).append(value)
+    return groups
 
 
 def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:
@@ -152,58 +171,28 @@ def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:
     return pairs, False
 
 
-def _watches(status: Status) -> dict[str, Any]:
-    pairs, is_cut_off = _first(status.watched())
-    watched: dict[str, list[str]] = {}
-    for session, path in pairs:
-        watched.setdefault(str(session), []).append(path)
-    return {"session_id_to_watched_paths": watched, "is_cut_off": is_cut_off}
-
-
-def _watches_by_path(status: Status) -> dict[str, Any]:
-    pairs, is_cut_off = _first(status.watched())
-    watching: dict[str, list[int]] = {}
-    for session, path in pairs:
-        watching.setdefault(path, []).append(session)
-    return {"path_to_session_ids": watching, "is_cut_off": is_cut_off}
-
-
-def _dirs(status: Status) -> dict[str, Any]:
-    used = status.measurements.disk_use()
+def _dirs(status: Status) -> Fields:
+    used = status.replica.measurements.disk_use()
     return {"datadir_size": used.tree_bytes, "logdir_size": used.log_bytes}
 
 
-def _hash(status: Status) -> dict[str, Any]:
-    digests = status.measurements.digests
-    return {
-        "digests": [
-            {"zxid": zxid, "digest": digest, "digest_version": 0}  # not a ZooKeeper digest
-            for zxid, digest in digests
-        ]
-    }
+def _hash(status: Status) -> Fields:
+    """Version 0 says that these are not ZooKeeper's digests."""
+    kept = status.replica.measurements.digests
+    return {"digests": [{"zxid": zxid, "digest": each, "digest_version": 0} for zxid, each in kept]}
 
 
-def _members(status: Status) -> dict[int, EnsembleMember]:
-    return {member.id: member for member in status.members}
-
-
-def _observers(status: Status) -> dict[str, Any]:
+def _observers(status: Status) -> Fields:
     """List the observers that are in step. Only the leader knows them."""
-    members = _members(status)
-    observers = [peer.replica for peer in status.peers if peer.is_in_step and not peer.is_voter]
-    return {
-        "synced_observers": len(observers),
-        "observers": [
-            {"remote_socket_address": members[replica].peer_address, "sid": replica}
-            for replica in observers
-            if replica in members
-        ],
-    }
+    places = {member.id: member.peer_address for member in status.members}
+    ids = [each.peer for each in status.in_step if not each.counts]
+    listed = [{"remote_socket_address": places[sid], "sid": sid} for sid in ids if sid in places]
+    return {"synced_observers": len(ids), "observers": listed}
 
 
-def _voting_view(status: Status) -> dict[str, Any]:
+def _voting_view(status: Status) -> Fields:
     """List the voters. coord uses one address for elections and replication."""
-    voters = status.votes.configured if status.mode != "standalone" else ()
+    voters = status.replica.node.membership.voters if status.mode != "standalone" else ()
     return {
         "current_config": {
             str(member.id): {
@@ -218,36 +207,38 @@ def _voting_view(status: Status) -> dict[str, Any]:
     }
 
 
-def _zabstate(status: Status) -> dict[str, Any]:
+def _zabstate(status: Status) -> Fields:
     if status.mode == "standalone":
         return {"voting": False, "zabstate": ""}
-    own = _members(status).get(status.replica_id)
+    places = {member.id: member.client_address for member in status.members}
     return {
         "myid": status.replica_id,
         "is_leader": status.mode == "leader",
-        "client_address": "" if own is None else own.client_address,
+        "client_address": places.get(status.replica_id, ""),
         "voting": status.replica_id in status.votes.counting,
         "last_zxid": f"0x{status.zxid:x}",
-        "zab_epoch": status.epoch,
+        "zab_epoch": status.replica.node.epoch,
         "zab_counter": status.zxid,
-        "zabstate": "broadcast"
-        if status.mode in ("leader", "follower", "observer")
-        else "election",
+        "zabstate": "election" if status.mode in ("looking", "read-only") else "broadcast",
     }
 
 
-def _leader(status: Status) -> dict[str, Any]:
+def _leader(status: Status) -> Fields:
     return {"is_leader": status.leader == status.replica_id, "leader_id": status.leader}
 
 
-def _server_stats(status: Status) -> dict[str, Any]:
-    least, mean, greatest = status.recent_latency_ms
+def _environment(status: Status) -> Fields:
+    return {"zookeeper.version": FULL_VERSION, **dict(status.server.environment)}
+
+
+def _server_stats(status: Status) -> Fields:
+    least, mean, greatest = extremes(status.replica.clients.latency.recent())
     return {
         "version": FULL_VERSION,
         "read_only": status.mode == "read-only",
         "server_stats": {
-            "packets_sent": status.recent.sent,
-            "packets_received": status.recent.received,
+            "packets_sent": status.sent,
+            "packets_received": status.received,
             "server_state": status.mode,
             "last_processed_zxid": status.zxid,
             "outstanding_requests": status.outstanding,
@@ -261,7 +252,7 @@ def _server_stats(status: Status) -> dict[str, Any]:
     }
 
 
-def _watch_summary(status: Status) -> dict[str, Any]:
+def _watch_summary(status: Status) -> Fields:
     return {
         "num_connections": status.watchers,
         "num_paths": status.watched_paths,
@@ -269,38 +260,31 @@ def _watch_summary(status: Status) -> dict[str, Any]:
     }
 
 
-def _health(status: Status) -> dict[str, Any]:
-    return {
-        "serving": status.serving,
-        "mode": status.mode,
-        "missing": status.missing,
-        "warnings": list(status.warnings),
-    }
-
-
-COMMANDS: Final[dict[str, Callable[[Status], dict[str, Any]]]] = {
+_WITHOUT_LEADER: Final[dict[str, Callable[[Status], Fields]]] = {
     "configuration": _configuration,
     "connection_stat_reset": lambda _status: {},
+    "environment": _environment,
+    "leader": _leader,
+    "monitor": lambda status: dict(figures(status)),
+    "ruok": lambda _status: {},
+    "stat_reset": lambda _status: {},
+    "zabstate": _zabstate,
+}
+COMMANDS: Final[dict[str, Callable[[Status], Fields]]] = {
+    **_WITHOUT_LEADER,
     "connections": _connections,
     "dirs": _dirs,
     "dump": _dump,
-    "environment": lambda status: {"zookeeper.version": FULL_VERSION, **dict(status.environment)},
     "hash": _hash,
     "is_read_only": lambda status: {"read_only": status.mode == "read-only"},
-    "leader": _leader,
-    "monitor": lambda status: dict(figures(status)),
     "observers": _observers,
-    "ruok": lambda _status: {},
     "server_stats": _server_stats,
-    "stat_reset": lambda _status: {},
     "stats": lambda status: _server_stats(status) | _connections(status),
     "voting_view": _voting_view,
     "watch_summary": _watch_summary,
     "watches": _watches,
     "watches_by_path": _watches_by_path,
-    "zabstate": _zabstate,
 }
-
 ALIASES: Final = {
     "conf": "configuration",
     "config": "configuration",
@@ -320,17 +304,3 @@ ALIASES: Final = {
     "wchs": "watch_summary",
 }
 """The four-letter words, and ZooKeeper's other short names."""
-
-_WITHOUT_LEADER: Final = frozenset(
-    {
-        "configuration",
-        "connection_stat_reset",
-        "environment",
-        "leader",
-        "monitor",
-        "ruok",
-        "stat_reset",
-        "zabstate",
-    }
-)
-"""The commands that work without a leader."""

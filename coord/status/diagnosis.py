@@ -23,6 +23,34 @@ lost files of its data folder, and could not restart."""
 
 Row = Mapping[str, str]
 """A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
+CLIENT: Final = "coord_client_"
+"""The prefix of the keys under which a replica lists the members' client addresses."""
+
+NEW: Final = "no member yet"
+CUT_OFF: Final = "cut off"
+UNHEARD: Final = "not heard"
+WAYS_OUT: Final = {
+    "without a leader": "If it stays so, look at its log",
+    NEW: "Let it in with `coord member add`",
+    CUT_OFF: (
+        "The process runs, but the leader does not hear it. If it stays so, look at the network"
+        " between their `peer` addresses, and at its log"
+    ),
+    UNHEARD: "Where a process runs, it hangs or the network to it is cut; else start it",
+}
+FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"
+BACKUP_FIRST: Final = (
+    "stop no replica yet. Take a backup (`coord backup FILE`), then do what its warning says"
+)
+SILENCE: Final = "no replica answers: start them, or look at the addresses"
+STRANGERS: Final = "who answers is no replica of coord, and says no more"
+ELECTING: Final = (
+    "writes stop: enough replicas run, but no leader is confirmed. An election takes a second or"
+    " two; if it stays so, they do not reach each other: look at the addresses in `peer`"
+)
+READS_WITHOUT_LEADER: Final = (
+    "reads go on for some seconds, then only for clients that allow read-only answers"
+)
 
 
 @frozen
@@ -45,20 +73,18 @@ class Diagnosis:
 
 def diagnose(rows: Sequence[Row]) -> Diagnosis:
     """Diagnose an ensemble from its replicas' rows."""
-    told = [row for row in rows if "coord_replica" in row]
+    told = _answers(rows)
     if not told:
         strangers = any("fault" not in row for row in rows)
         return Diagnosis(NOT_SERVING, (STRANGERS if strangers else SILENCE,))
-    newest = newest_of(told)
-    system = _system(newest)
-    silent = {known_as(row, rows) for row in rows if "fault" in row}
-    up, voteless = _votes(told, _ids(newest, "coord_voters"), silent)
-    hanging = _hanging(told)
-    up -= hanging
-    absent = set() if system is None else set(system.members) - up - voteless
-    if system is None:  # not founded yet: the replicas say what is missing
+    up, voteless = _votes(rows)
+    try:
+        system = needed(newest_of(told))
+    except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
+        absent = set[int]()
         findings = sorted({row["coord_missing"] for row in told if row.get("coord_missing")})
     else:
+        absent = set(system.members) - up - voteless
         findings = _abilities(rows, system, up, voteless)
     if voteless:
         is_led = any(map(_serves, told))
@@ -67,19 +93,30 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
             f"without a vote: {named(sorted(voteless))}. The disk with which it was admitted is"
             f" lost, or not mounted at data_dir{way}"
         )
-    if former := sorted(int(row["coord_replica"]) for row in told if is_former(row, rows)):
+    if former := sorted(_id(row) for row in told if is_former(row, rows)):
         findings.append(f"no member any more: {named(former)}. {FORMER}")
     if left_out := _left_out(rows):
         findings.append(left_out)
-    if hanging:
-        findings.append(
-            f"the disk hangs at {named(sorted(hanging))}: nothing is stored there. Mend it"
-        )
-    if refusing := sorted(int(row["coord_replica"]) for row in told if _refuses(row)):
-        findings.append(f"writes that take room are refused by {named(refusing)}: {_cure(told)}")
-    if bare := sorted(int(row["coord_replica"]) for row in told if _lacks_files(row)):
-        findings.append(f"files are gone at {named(bare)}: {BACKUP_FIRST}")
-    return Diagnosis(_status(rows, told, bool(absent or voteless or bare)), tuple(findings))
+    findings += _disk_troubles(told)
+    if len(told) < len(rows) or not all(map(_serves, told)):
+        status = NOT_SERVING
+    elif _flagged(told, "coord_writes_refused"):
+        status = DISK_FULL
+    else:
+        status = VOTE_LOST if absent or voteless or _flagged(told, "coord_files_gone") else WELL
+    return Diagnosis(status, tuple(findings))
+
+
+def _disk_troubles(told: Sequence[Row]) -> Iterator[str]:
+    if hanging := _flagged(told, "coord_disk_hangs"):
+        yield f"the disk hangs at {named(hanging)}: nothing is stored there. Mend it"
+    if refusing := _flagged(told, "coord_writes_refused"):
+        cure = "delete znodes, or make room on the volume"
+        if logs := _flagged(told, "coord_log_disk_short"):  # deletes do not shorten the log
+            cure = f"make room on the log's own volume at {named(logs)}"
+        yield f"writes that take room are refused by {named(refusing)}: {cure}"
+    if bare := _flagged(told, "coord_files_gone"):
+        yield f"files are gone at {named(bare)}: {BACKUP_FIRST}"
 
 
 def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
@@ -97,19 +134,16 @@ def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
 def releases(rows: Sequence[Row]) -> str:
     """Say which release runs where; "" if all run the same."""
     running: dict[str, list[int]] = {}
-    for row in rows:
-        if "coord_replica" in row:
-            commit = row.get("coord_commit") or "an unknown commit"  # older releases omit it
-            running.setdefault(commit, []).append(int(row["coord_replica"]))
+    for row in _answers(rows):
+        commit = row.get("coord_commit") or "an unknown commit"  # older releases omit it
+        running.setdefault(commit, []).append(_id(row))
     where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
     return f"releases differ: {'; '.join(where)}" if len(where) > 1 else ""
 
 
 def counting(rows: Sequence[Row]) -> set[int]:
     """Return the voters that count now; at least one row must be a replica's answer."""
-    told = [row for row in rows if "coord_replica" in row]
-    silent = {known_as(row, rows) for row in rows if "fault" in row}
-    return _votes(told, _ids(newest_of(told), "coord_voters"), silent)[0] - _hanging(told)
+    return _votes(rows)[0]
 
 
 def leader_of(rows: Sequence[Row]) -> int:
@@ -164,35 +198,21 @@ def _left_out(rows: Sequence[Row]) -> str:
     return f"{unknown}. Take a former member's address out of --hosts or COORD_HOSTS"
 
 
-def _status(rows: Sequence[Row], told: Sequence[Row], lacks_votes: bool) -> int:  # noqa: FBT001
-    if len(told) < len(rows) or not all(map(_serves, told)):
-        return NOT_SERVING
-    if any(map(_refuses, told)):
-        return DISK_FULL
-    return VOTE_LOST if lacks_votes else WELL
+def _answers(rows: Sequence[Row]) -> list[Row]:
+    return [row for row in rows if "coord_replica" in row]
+
+
+def _id(row: Row) -> int:
+    return int(row["coord_replica"])
 
 
 def _serves(row: Row) -> bool:
     return row.get("coord_serving") == "1"
 
 
-def _lacks_files(row: Row) -> bool:
-    return row.get("coord_files_gone") == "1"
-
-
-def _refuses(row: Row) -> bool:
-    return row.get("coord_writes_refused") == "1"
-
-
-def _cure(told: Sequence[Row]) -> str:
-    """Say how to free space. Deleting znodes does not shorten the log."""
-    if logs := sorted(int(row["coord_replica"]) for row in told if _lacks_room_for_log(row)):
-        return f"make room on the log's own volume at {named(logs)}"
-    return "delete znodes, or make room on the volume"
-
-
-def _lacks_room_for_log(row: Row) -> bool:
-    return row.get("coord_log_disk_short") == "1"
+def _flagged(told: Sequence[Row], figure: str) -> list[int]:
+    """Return the ids of the replicas at which a figure is 1, ascending."""
+    return sorted({_id(row) for row in told if row.get(figure) == "1"})
 
 
 def newest_of(told: Sequence[Row]) -> Row:
@@ -208,56 +228,47 @@ def needed(row: Row) -> QuorumSystem:
     return joint([parse(text, map(int, voters.split())) for voters, _, text in told])
 
 
-def _system(newest: Row) -> QuorumSystem | None:
-    """Return `needed(newest)`, or None if this release cannot parse it."""
-    try:
-        return needed(newest)
-    except QuorumError:
-        return None
+def _listed(told: Sequence[Row], figure: str) -> set[int]:
+    """Return the ids that any of the replicas lists in a figure."""
+    return {int(replica) for row in told for replica in row.get(figure, "").split()}
 
 
-def _hanging(told: Sequence[Row]) -> set[int]:
-    return {int(row["coord_replica"]) for row in told if row.get("coord_disk_hangs") == "1"}
-
-
-def _ids(row: Row, name: str) -> set[int]:
-    return {int(replica) for replica in row.get(name, "").split()}
-
-
-def _votes(told: Sequence[Row], voters: set[int], silent: set[int]) -> tuple[set[int], set[int]]:
+def _votes(rows: Sequence[Row]) -> tuple[set[int], set[int]]:
     """Return the voters that count, and those that have lost their vote.
 
-    The leader's view decides, if there is a leader. `voters` comes from the newest log, because a
-    replica that is cut off may have an outdated list.
+    The leader's view decides, if there is a leader. The list of voters comes from the newest log,
+    because a replica that is cut off may have an outdated one.
     """
-    leading = [row for row in told if _serves(row) and row.get("server_state") in LEADING]
-    voteless = {replica for row in leading or told for replica in _ids(row, "coord_without_vote")}
-    observing = {int(row["coord_replica"]) for row in told if row.get("server_state") == "observer"}
-    voteless |= observing & voters
-    up = {replica for row in leading or told for replica in _ids(row, "coord_counting")}
+    told = _answers(rows)
+    serving = filter(_serves, told)
+    leading = [row for row in serving if row.get("server_state") in ("leader", "standalone")]
+    observing = {_id(row) for row in told if row.get("server_state") == "observer"}
+    voteless = _listed(leading or told, "coord_without_vote")
+    voteless |= observing & _listed([newest_of(told)], "coord_voters")
+    up = _listed(leading or told, "coord_counting")
     if not any("coord_counting" in row for row in leading):
-        up |= {int(row["coord_replica"]) for row in told} - observing
+        up |= set(map(_id, told)) - observing
     if not leading:
+        silent = {known_as(row, rows) for row in rows if "fault" in row}
         up -= silent  # the others' view of them may be outdated
-    return up - voteless, voteless
+    return up.difference(voteless, _flagged(told, "coord_disk_hangs")), voteless
 
 
 def _abilities(
     rows: Sequence[Row], system: QuorumSystem, up: set[int], voteless: set[int]
 ) -> list[str]:
     """Say what works, what may stop it, and how to repair that."""
-    told = [row for row in rows if "coord_replica" in row]
+    told = _answers(rows)
     is_served = any(map(_serves, told))
     missing = shortage(system, up, voteless, has_leader=is_served)
-    absent = set(system.members) - up - voteless - _hanging(told)
-    cut_off = absent & {int(row["coord_replica"]) for row in told}
+    absent = set(system.members).difference(up, voteless, _flagged(told, "coord_disk_hangs"))
+    cut_off = absent & set(map(_id, told))
     stopped = _stopped(rows, absent - cut_off)
     unheard = absent - cut_off - stopped
     findings = [missing or (_working(system, up) if is_served else ELECTING)]
     if stopped and is_served and not missing:
-        findings.append(
-            f"away: {named(sorted(stopped))}. Start {'it' if len(stopped) == 1 else 'them'} again"
-        )
+        whom = "it" if len(stopped) == 1 else "them"
+        findings.append(f"away: {named(sorted(stopped))}. Start {whom} again")
     for what, replicas in ((CUT_OFF, cut_off), (UNHEARD, unheard)):
         if replicas:
             findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")
@@ -275,10 +286,9 @@ def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
     """Explain the replicas that have no leader while others do."""
     found: dict[str, list[int]] = {}
     for row in told:
-        replica = int(row["coord_replica"])
-        if not (_serves(row) or replica in cut_off or is_former(row, told)):
+        if not (_serves(row) or _id(row) in cut_off or is_former(row, told)):
             what = NEW if _is_outside(row, told) else "without a leader"
-            found.setdefault(what, []).append(replica)
+            found.setdefault(what, []).append(_id(row))
     for what, replicas in found.items():
         yield f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}"
 
@@ -286,41 +296,3 @@ def _leaderless(told: Sequence[Row], cut_off: set[int]) -> Iterator[str]:
 def _working(system: QuorumSystem, up: set[int]) -> str:
     borne = tolerance(LiveVoters(system, frozenset(up)))
     return f"writes and reads work: {borne if borne.led else 'the next failure may stop them'}"
-
-
-NEW: Final = "no member yet"
-CUT_OFF: Final = "cut off"
-UNHEARD: Final = "not heard"
-WAYS_OUT: Final = {
-    "without a leader": "If it stays so, look at its log",
-    NEW: "Let it in with `coord member add`",
-    CUT_OFF: (
-        "The process runs, but the leader does not hear it. If it stays so, look at the network"
-        " between their `peer` addresses, and at its log"
-    ),
-    UNHEARD: "Where a process runs, it hangs or the network to it is cut; else start it",
-}
-
-FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"
-
-BACKUP_FIRST: Final = (
-    "stop no replica yet. Take a backup (`coord backup FILE`), then do what its warning says"
-)
-
-SILENCE: Final = "no replica answers: start them, or look at the addresses"
-
-STRANGERS: Final = "who answers is no replica of coord, and says no more"
-
-CLIENT: Final = "coord_client_"
-"""The prefix of the keys under which a replica lists the members' client addresses."""
-
-LEADING: Final = frozenset({"leader", "standalone"})
-
-ELECTING: Final = (
-    "writes stop: enough replicas run, but no leader is confirmed. An election takes a second or"
-    " two; if it stays so, they do not reach each other: look at the addresses in `peer`"
-)
-
-READS_WITHOUT_LEADER: Final = (
-    "reads go on for some seconds, then only for clients that allow read-only answers"
-)

@@ -112,6 +112,7 @@ class EventLog:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
+        self._election_ms = replica.settings.node.election_ms
         self._now_ms = self._started_ms = self._well_ms = -1
         """The times of the last look, the first look, and the last look at which writes went on."""
         self._was_well = False
@@ -175,10 +176,6 @@ class EventLog:
     def _tell(self, subject: object, line: Line) -> Iterator[Line]:
         return self._topics[subject].see(line, self._now_ms)
 
-    @property
-    def _election_ms(self) -> int:
-        return self._replica.settings.node.election_ms
-
     def _presence(self, peer: int, up: frozenset[int], voteless: frozenset[int]) -> Line:
         link = self._replica.links.ready.get(peer)
         if link is None:
@@ -195,8 +192,7 @@ class EventLog:
             return Line(Level.WARNING, f"replica {peer} has no vote: {VOTELESS}")
         if peer in self._replica.node.membership.voters and peer not in up:
             self._unheard[peer] = link.heard_ms
-        # still silent, even if nobody asks it any more
-        if self._unheard.get(peer) == link.heard_ms:
+        if self._unheard.get(peer) == link.heard_ms:  # even if this replica has stopped asking
             return Line(Level.WARNING, f"replica {peer} is connected, but does not answer")
         return Line(Level.INFO, f"replica {peer} is connected")
 
@@ -258,8 +254,7 @@ class EventLog:
             self._topics["hope"].end_episode()
             is_news = told != NOTHING
             return Line(Level.INFO, "a quorum is available: writes go on") if is_news else NOTHING
-        # the sender leads, and this replica follows it afterwards
-        if self._replica.transfers.is_receiving:
+        if self._replica.transfers.is_receiving:  # the sender leads, so no quorum is missing
             self._well_ms = self._now_ms
             return told
         lasted_ms = self._now_ms - self._well_ms

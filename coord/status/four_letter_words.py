@@ -14,8 +14,11 @@ from typing import Final
 from coord import __version__
 from coord.consensus.configuration import MemberRole, shown_number
 from coord.operations.slices import Slices
+from coord.quorums.tolerance import spare
+from coord.replica.connections import Connection
 from coord.replica.measurements import Durations
-from coord.status.status import ConnectionStatus, Listing, Status
+from coord.status.quorums import majority_lag, needed
+from coord.status.status import Listing, Status
 
 VERSION: Final = f"3.9.3-coord-{__version__}"
 """kazoo and others read the protocol's major.minor.patch from its start."""
@@ -28,6 +31,12 @@ CUT_OFF: Final = b"the list is cut off here, after %d MiB\n" % (LISTED_BYTES_MAX
 PORTION_BYTES: Final = 64 << 10
 """The part of a list that one slice builds. Each line counts LINE_BYTES extra."""
 LINE_BYTES: Final = 32
+NEWEST_SHOWN: Final = 8
+"""`tell` lists this many uncommitted entries, and this many votes."""
+EXACT: Final = (1 << 53) - 1
+"""Monitoring tools that use floats hold integers exactly up to here."""
+
+Figures = list[tuple[str, str | int | float]]
 
 
 def answer(word: str, status: Status) -> bytes | Slices:
@@ -53,7 +62,7 @@ def _isro(status: Status) -> str:
 
 
 def _stat(status: Status) -> str:
-    clients = "".join(f" {_brief(connection)}\n" for connection in status.connections)
+    clients = "".join(f" {_brief(connection)})\n" for connection in status.connections)
     return f"{_head(status)}Clients:\n{clients}\n{_body(status)}"
 
 
@@ -65,11 +74,11 @@ def _head(status: Status) -> str:
 
 
 def _body(status: Status) -> str:
-    least, mean, greatest = status.recent_latency_ms
+    least, mean, greatest = extremes(status.replica.clients.latency.recent())
     return (
         f"Latency min/avg/max: {least}/{_decimal(mean)}/{greatest}\n"
-        f"Received: {status.recent.received}\n"
-        f"Sent: {status.recent.sent}\n"
+        f"Received: {status.received}\n"
+        f"Sent: {status.sent}\n"
         f"Connections: {len(status.connections)}\n"
         f"Outstanding: {status.outstanding}\n"
         f"Zxid: 0x{status.zxid:x}\n"
@@ -78,38 +87,37 @@ def _body(status: Status) -> str:
     )
 
 
+def extremes(durations: Durations) -> tuple[int, float, int]:
+    """Return the least, mean and greatest duration, in ms."""
+    return int(durations.least_ms), durations.mean_ms, int(durations.greatest_ms)
+
+
 def _decimal(value: float) -> str:
     """Format with a point and without an exponent, so that parsers always see a float."""
     whole, _, fraction = f"{value:.4f}".partition(".")
     return f"{whole}.{fraction.rstrip('0') or '0'}"
 
 
-def _brief(connection: ConnectionStatus) -> str:
-    return (
-        f"/{connection.address}[1](queued={connection.queued},recved={connection.received},"
-        f"sent={connection.sent})"
-    )
+def _brief(connection: Connection) -> str:
+    """Begin a connection's line; its bracket stays open."""
+    counts = f"recved={connection.received_count},sent={connection.sent_count}"
+    return f"/{connection.address}[1](queued={len(connection.queue)},{counts}"
 
 
 def _cons(status: Status) -> str:
     lines = []
-    for connection in status.connections:
-        line = _brief(connection)
-        if connection.session_id:
-            line = (
-                f"{line[:-1]},sid=0x{connection.session_id:x},lop={connection.last_opcode},"
-                f"to={connection.timeout_ms})"
-            )
-        lines.append(f" {line}\n")
+    for each in status.connections:
+        session = f",sid=0x{each.session_id:x},lop={each.last_operation},to={each.timeout_ms}"
+        lines.append(f" {_brief(each)}{session if each.session_id else ''})\n")
     return "".join(lines) + "\n"
 
 
 def _conf(status: Status) -> str:
-    return "".join(f"{key}={value}\n" for key, value in status.settings if value)
+    return "".join(f"{key}={value}\n" for key, value in status.server.settings if value)
 
 
 def _envi(status: Status) -> str:
-    lines = [("zookeeper.version", FULL_VERSION), *status.environment]
+    lines = [("zookeeper.version", FULL_VERSION), *status.server.environment]
     return "Environment:\n" + "".join(f"{key}={value}\n" for key, value in lines)
 
 
@@ -121,12 +129,12 @@ def _wchs(status: Status) -> str:
 
 
 def _dirs(status: Status) -> str:
-    used = status.measurements.disk_use()
+    used = status.replica.measurements.disk_use()
     return f"datadir_size: {used.tree_bytes}\nlogdir_size: {used.log_bytes}\n"
 
 
 def _hash(status: Status) -> str:
-    digests = status.measurements.digests
+    digests = status.replica.measurements.digests
     return "".join(f"{zxid:x}: {digest}\n" for zxid, digest in digests)
 
 
@@ -187,14 +195,12 @@ def _joined(lines: Iterable[bytes]) -> Slices:
     return [*parts, b"".join(portion)]
 
 
-Value = str | int | float
-
-
-def figures(status: Status) -> list[tuple[str, Value]]:
+def figures(status: Status) -> Figures:
     """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
-    least, mean, greatest = status.latency_ms
-    process = status.measurements.process()
-    rows: list[tuple[str, Value]] = [
+    clients, measurements = status.replica.clients, status.replica.measurements
+    least, mean, greatest = extremes(clients.latency.durations())
+    process = measurements.process()
+    rows: Figures = [
         ("version", FULL_VERSION),
         ("server_state", status.mode),
         ("peer_state", status.mode),
@@ -204,43 +210,46 @@ def figures(status: Status) -> list[tuple[str, Value]]:
         ("packets_received", status.total.received),
         ("packets_sent", status.total.sent),
         ("num_alive_connections", len(status.connections)),
-        ("connection_request_count", status.throttle.admitted),
-        ("connection_rejected", status.throttle.refused),
+        ("connection_request_count", clients.admission.throttle.admitted),
+        ("connection_rejected", clients.admission.throttle.refused),
         ("outstanding_requests", status.outstanding),
-        ("pending_syncs", status.connections.syncing_count),
+        ("pending_syncs", sum(each.sync is not None for each in status.connections)),
         ("uptime", status.uptime_ms),
         ("znode_count", status.node_count),
         ("watch_count", status.watches),
         ("ephemerals_count", status.ephemeral_count),
         ("approximate_data_size", status.data_bytes),
         ("global_sessions", status.session_count),
-        ("local_sessions", status.connections.local_count),
+        ("local_sessions", sum(each.is_local for each in status.connections)),
         ("open_file_descriptor_count", process.open_files),
         ("max_file_descriptor_count", process.files_max),
-        ("log_syncs", status.measurements.log_syncs.count),
-        *_durations("fsynctime", status.measurements.log_syncs),
-        *_durations("election_time", status.measurements.elections),
+        ("log_syncs", measurements.log_syncs.count),
+        *_durations("fsynctime", measurements.log_syncs),
+        *_durations("election_time", measurements.elections),
         *_own_figures(status),
     ]
     if status.mode in ("leader", "standalone"):
-        in_step = [peer for peer in status.peers if peer.is_in_step]
-        learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
-        heard = sum(peer.is_heard for peer in status.peers)
-        rows += [
-            ("synced_followers", sum(peer.is_voter for peer in in_step)),
-            ("synced_observers", sum(not peer.is_voter for peer in in_step)),
-            ("synced_non_voting_followers", sum(peer.replica in learning for peer in in_step)),
-            ("learners", heard),
-            ("followers", heard),  # its name in ZooKeeper 3.4, which Solr reads
-            ("quorum_size", len(status.votes.configured)),
-            ("coord_majority_lag", status.majority_lag),
-        ]
-        rows += [(f"coord_peer_{peer.replica}_index", peer.stored) for peer in status.peers]
+        rows += _leaders_figures(status)
     rows += [(f"coord_warning_{place}", line) for place, line in enumerate(status.warnings, 1)]
     return rows
 
 
-def _durations(name: str, durations: Durations) -> list[tuple[str, Value]]:
+def _leaders_figures(status: Status) -> Figures:
+    node = status.replica.node
+    learning = {each.id for each in status.members if each.role == MemberRole.LEARNER}
+    return [
+        ("synced_followers", sum(each.counts for each in status.in_step)),
+        ("synced_observers", sum(not each.counts for each in status.in_step)),
+        ("synced_non_voting_followers", sum(each.peer in learning for each in status.in_step)),
+        ("learners", len(status.heard)),
+        ("followers", len(status.heard)),  # its name in ZooKeeper 3.4, which Solr reads
+        ("quorum_size", len(node.membership.voters)),
+        ("coord_majority_lag", majority_lag(node)),
+        *((f"coord_peer_{each.peer}_index", each.stored) for each in node.peers),
+    ]
+
+
+def _durations(name: str, durations: Durations) -> Figures:
     return [
         (f"avg_{name}", durations.mean_ms),
         (f"min_{name}", int(durations.least_ms)),
@@ -250,51 +259,53 @@ def _durations(name: str, durations: Durations) -> list[tuple[str, Value]]:
     ]
 
 
-def _own_figures(status: Status) -> list[tuple[str, Value]]:
-    room, undecided, votes = status.disk_reserve, status.undecided, status.votes
-    counts = undecided.counts
+def _own_figures(status: Status) -> Figures:
+    node, room, server = status.replica.node, status.replica.disk_reserve, status.server
+    counts, configuration, votes = node.window_counts, status.configuration, status.votes
+    newest, undecided = node.newest_uncommitted(NEWEST_SHOWN), node.newest_votes(NEWEST_SHOWN)
+    system = needed(node.membership)
     return [
         ("coord_replica", status.replica_id),
         ("coord_serving", int(status.serving)),
-        ("coord_epoch", status.epoch),
+        ("coord_epoch", node.epoch),
         ("coord_leader", status.leader),
         ("coord_zxid", status.zxid),
-        ("coord_commit_index", status.commit_index),
-        ("coord_applied_index", status.applied_index),
-        ("coord_last_index", status.last_index),
-        ("coord_voters", _spaced(undecided.voters)),
-        ("coord_adopted_epoch", undecided.adopted_epoch),
-        ("coord_durable_index", undecided.durable_index),
-        ("coord_newest", " ".join(f"{index}:{epoch}" for index, epoch in undecided.newest)),
-        ("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in undecided.votes)),
-        ("coord_window", undecided.window),
+        ("coord_commit_index", node.commit_index),
+        ("coord_applied_index", status.replica.applied.index),
+        ("coord_last_index", node.last_index),
+        ("coord_voters", _spaced(node.membership.voters)),
+        ("coord_adopted_epoch", node.adopted_epoch),
+        ("coord_durable_index", node.durable_index),
+        ("coord_newest", " ".join(f"{index}:{epoch}" for index, epoch in newest)),
+        ("coord_votes", " ".join(f"{index}:{chain:016x}" for index, chain in undecided)),
+        ("coord_window", node.window),
         ("coord_entries_total", counts.committed),
         ("coord_entries_by_votes_total", counts.by_votes),
         ("coord_collisions_total", counts.collisions),
         ("coord_settled_entries_total", counts.settled),
         ("coord_digest", f"{status.digest:016x}"),
-        ("coord_ensemble", shown_number(status.ensemble)),
-        ("coord_commit", dict(status.environment).get("coord.commit", "")),
-        ("coord_quorums", status.quorums),
+        ("coord_ensemble", shown_number(configuration.ensemble if configuration else 0)),
+        ("coord_commit", dict(server.environment).get("coord.commit", "")),
+        ("coord_quorums", configuration.quorums if configuration else ""),
         ("coord_missing", status.missing),
-        ("coord_voters_configured", len(votes.configured)),
+        ("coord_voters_configured", len(node.membership.voters)),
         ("coord_voters_counting", len(votes.counting)),
         ("coord_voters_without_vote", len(votes.lost)),
-        ("coord_spare_for_election", votes.spare_for_election),
-        ("coord_spare_for_replication", votes.spare_for_replication),
+        ("coord_spare_for_election", spare(system.elects, votes.counting)),
+        ("coord_spare_for_replication", spare(system.replicates, votes.counting)),
         ("coord_warnings", len(status.warnings)),
         ("coord_disk_free_bytes", room.data.free_bytes),
         ("coord_log_disk_free_bytes", room.log.free_bytes),
-        ("coord_files_gone", int(status.files_gone)),
-        ("coord_disk_hangs", int(status.disk_hangs)),
+        ("coord_files_gone", int(server.files_gone)),
+        ("coord_disk_hangs", int(server.disk_hangs)),
         ("coord_disk_short", int(room.is_short)),
         ("coord_log_disk_short", int(room.log.is_short)),
         ("coord_disk_filling", int(room.data.is_filling)),
         ("coord_log_disk_filling", int(room.log.is_filling)),
         ("coord_writes_refused", int(room.is_refused)),
         ("coord_refusals_total", status.total.refused),
-        ("coord_backup_until_seconds", status.followed_until_s),
-        ("coord_backup_rehearsed_seconds", status.rehearsed_s),
+        ("coord_backup_until_seconds", server.followed_until_s),
+        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
     ]
 
 
@@ -307,20 +318,16 @@ def _number(name: str, text: str, status: Status) -> int | None:
     if name == "coord_digest":
         return status.digest & EXACT
     if name == "coord_ensemble":
-        return status.ensemble & EXACT
+        return status.configuration.ensemble & EXACT if status.configuration else 0
     if name == "coord_newest":
-        return status.last_index if text else None
+        return status.replica.node.last_index if text else None
     if name == "coord_missing" or name.startswith("coord_warning_"):
         return 1 if text else None
     return None
 
 
-EXACT: Final = (1 << 53) - 1
-"""Monitoring tools that use floats hold integers exactly up to here."""
-
-
 def _mntr(status: Status) -> str:
-    rows: list[tuple[str, Value]] = []
+    rows: Figures = []
     for name, value in figures(status):
         is_own_text = isinstance(value, str) and name.startswith("coord_")
         shown = _number(name, str(value), status) if is_own_text else value
@@ -331,18 +338,20 @@ def _mntr(status: Status) -> str:
 
 def _tell(status: Status) -> str:
     """Return all figures with their texts, and what else `coord status` needs."""
-    needed = (f"{_spaced(voters)}: {text}" for voters, text in status.undecided.needed)
+    membership = status.replica.node.membership
+    in_force = () if membership.is_founding else membership.electorates
+    systems = (f"{_spaced(each.voters)}: {each.system.text}" for each in in_force)
     rows = [
-        ("coord_needed", "; ".join(needed)),
-        ("coord_not_compiled", dict(status.environment).get("coord.not_compiled", "")),
-        ("coord_counting", _spaced(status.votes.counting)),
-        ("coord_without_vote", _spaced(status.votes.lost)),
+        ("coord_needed", "; ".join(systems)),
+        ("coord_not_compiled", dict(status.server.environment).get("coord.not_compiled", "")),
+        ("coord_counting", _spaced(sorted(status.votes.counting))),
+        ("coord_without_vote", _spaced(sorted(status.votes.lost))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
     ]
     return _lines([*figures(status), *rows])
 
 
-def _lines(rows: Iterable[tuple[str, Value]]) -> str:
+def _lines(rows: Figures) -> str:
     return "".join(
         f"zk_{key}\t{_decimal(value) if isinstance(value, float) else _one_line(str(value))}\n"
         for key, value in rows
@@ -370,11 +379,7 @@ WORDS: Final[dict[str, Callable[[Status], str]]] = {
     "srst": lambda _status: "Server stats reset.\n",
 }
 
-SLICED: Final[dict[str, Callable[[Status], Slices]]] = {
-    "dump": _dump,
-    "wchc": _wchc,
-    "wchp": _wchp,
-}
+SLICED: Final = {"dump": _dump, "wchc": _wchc, "wchp": _wchp}
 """The words whose answers grow with the tree or the watches."""
 
 NEED_LEADER: Final = frozenset({"cons", "dirs", "hash", "srvr", "stat", "wchc", "wchp"})

@@ -10,11 +10,11 @@ Rules:
 
 from collections.abc import Iterable, Iterator
 from itertools import accumulate
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
-from coord.replica.measurements import BOUNDS_MS, Durations, ProcessStats
+from coord.replica.measurements import BOUNDS_MS, Durations
 from coord.status.four_letter_words import figures
-from coord.status.status import Status, Votes
+from coord.status.status import Status
 
 FLEETING: Final = frozenset({"coord_digest", "coord_newest", "coord_votes"})
 Kind = Literal["counter", "gauge", "histogram", "summary", "untyped"]
@@ -28,13 +28,13 @@ def metrics(status: Status) -> str:
     """Return the page `/metrics`."""
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
-    rows += [*_process(status.measurements.process()), *_durations(status), *_others(status)]
-    rows.append(("coord_info", "gauge", "Texts about this replica, as labels.", _info(known)))
+    rows += [*_process(status), *_durations(status), *_others(status, known)]
     return "".join(_metric(*row) for row in rows)
 
 
-def _process(used: ProcessStats) -> Iterator[Metric]:
+def _process(status: Status) -> Iterator[Metric]:
     """The metrics that every client library of Prometheus exports."""
+    used = status.replica.measurements.process()
     yield "process_cpu_seconds_total", "counter", "Processor time so far.", _one(used.cpu_s)
     yield "process_resident_memory_bytes", "gauge", "Resident memory.", _one(used.resident_bytes)
     yield "process_open_fds", "gauge", "Open descriptors.", _one(used.open_files)
@@ -43,10 +43,11 @@ def _process(used: ProcessStats) -> Iterator[Metric]:
 
 
 def _durations(status: Status) -> Iterator[Metric]:
-    syncs, elections = status.measurements.log_syncs, status.measurements.elections
-    rounds = status.measurements.rounds.durations()
+    measurements, writes = status.replica.measurements, status.replica.clients.latency.durations()
+    syncs, elections = measurements.log_syncs, measurements.elections
+    rounds = measurements.rounds.durations()
     for name, text, durations in (
-        ("coord_write_seconds", "Writes of clients here, from arrival to reply.", status.writes),
+        ("coord_write_seconds", "Writes of clients here, from arrival to reply.", writes),
         ("coord_log_sync_seconds", "Durable writes of the log.", syncs),
         ("coord_round_seconds", "Rounds of the replica's loop, for which reads wait.", rounds),
         ("coord_leaderless_seconds", "Periods in which this replica had no leader.", elections),
@@ -56,12 +57,15 @@ def _durations(status: Status) -> Iterator[Metric]:
     yield "election_time", "summary", "Periods without a leader, in ms.", _summary(elections)
 
 
-def _others(status: Status) -> Iterator[Metric]:
-    peers = [(f'{{peer="{peer.replica}"}}', peer.stored) for peer in status.peers]
+def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
+    peers = [(f'{{peer="{each.peer}"}}', each.stored) for each in status.replica.node.peers]
+    kinds = ("election", "replication")
+    spare = [(f'{{quorum="{kind}"}}', known[f"coord_spare_for_{kind}"]) for kind in kinds]
     yield "coord_requests_total", "counter", "Requests of clients.", _one(status.total.received)
     yield "coord_replies_total", "counter", "Replies to clients.", _one(status.total.sent)
-    yield "coord_spare_replicas", "gauge", SPARE, _spare(status.votes)
+    yield "coord_spare_replicas", "gauge", SPARE, spare
     yield "coord_peer_index", "gauge", "Leader: newest entry that a peer has.", peers
+    yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
 
 
 def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
@@ -87,12 +91,7 @@ def _summary(durations: Durations) -> Samples:
     return [("_sum", durations.sum_ms), ("_count", durations.count)]
 
 
-def _spare(votes: Votes) -> Samples:
-    yield '{quorum="election"}', votes.spare_for_election
-    yield '{quorum="replication"}', votes.spare_for_replication
-
-
-def _info(known: dict[str, str | int | float]) -> Samples:
+def _info(known: dict[str, Any]) -> Samples:
     labels = ",".join(
         f"{name}={_quoted(value)}"
         for name, value in known.items()

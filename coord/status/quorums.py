@@ -1,6 +1,6 @@
 """Works out which voters a replica hears, and which quorums they make."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from coord.consensus.membership import Membership
 from coord.consensus.node import Node
@@ -10,11 +10,19 @@ from coord.quorums.tolerance import named, shortage
 from coord.replica.replica import Replica
 
 OUTSIDE: Final = "nothing is heard of the ensemble that this replica joins: let it in"
-
 EMPTY: Final = (
     "this data folder is empty, and others have the ensemble's data: it is filled once they have a"
     " leader"
 )
+
+
+class Votes(NamedTuple):
+    """The voters that a replica hears, itself included."""
+
+    counting: frozenset[int]
+    """They answer, and have the disk with which they were admitted."""
+    lost: frozenset[int]
+    """They run without that disk. They follow, but do not vote."""
 
 
 def missing(replica: Replica) -> str:
@@ -42,23 +50,27 @@ def needed(membership: Membership) -> QuorumSystem:
     return joint([electorate.system for electorate in membership.electorates])
 
 
+def is_spare(replica: Replica) -> bool:
+    """Whether the other voters can elect and commit without this replica."""
+    membership = replica.node.membership
+    system, others = membership.system, set(membership.other_voters)
+    return system.is_election_quorum(others) and system.is_replication_quorum(others)
+
+
 def is_outside(replica: Replica) -> bool:
     """Whether the replica is joining a running ensemble, and has received nothing from it."""
     return replica.settings.joins and replica.node.membership.is_founding
 
 
-def votes(replica: Replica) -> tuple[frozenset[int], frozenset[int]]:
-    """Return the voters that count and answer, and those that run but have lost their vote.
-
-    A voter loses its vote if its disk is not the one with which it was admitted.
-    """
+def votes(replica: Replica) -> Votes:
+    """Return the voters that count, and those that have lost their vote."""
     membership, ready = replica.node.membership, replica.links.ready
     disk_ids = {peer: link.disk_id for peer, link in ready.items() if peer in membership.voters}
     up = {peer for peer, disk_id in disk_ids.items() if membership.counts(peer, disk_id)}
     voteless = disk_ids.keys() - up
     if replica.id in membership.voters:
         (up if membership.is_voter else voteless).add(replica.id)
-    return frozenset(up - silent(replica)), frozenset(voteless)
+    return Votes(frozenset(up - silent(replica)), frozenset(voteless))
 
 
 def silent(replica: Replica) -> set[int]:

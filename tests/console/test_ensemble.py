@@ -7,7 +7,7 @@ from coord.console.ensemble import OtherReplicas, row_of
 from coord.console.timeline import ReplicaTimeline
 from coord.status.event_log import EventLog
 from coord.status.four_letter_words import answer
-from coord.status.status import status_of
+from coord.status.status import ServerFacts, Status
 from tests.console.test_pages import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
@@ -22,7 +22,7 @@ def three():
 
 
 def row(ensemble, number, *warnings):
-    return row_of(answer("tell", status_of(ensemble[number].replica, warnings=warnings)))
+    return row_of(answer("tell", Status(ensemble[number].replica, ServerFacts(warnings=warnings))))
 
 
 def shown_at(ensemble, own, rows, committed=0):

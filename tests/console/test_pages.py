@@ -14,7 +14,7 @@ from coord.console.pages import FILES, Console
 from coord.replica.driver import ClientLimits
 from coord.state.permissions import digest_id
 from coord.status.admin_pages import AdminRequest, Page
-from coord.status.status import status_of
+from coord.status.status import Status
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest
@@ -28,7 +28,7 @@ def console(ensemble, number, others=None):
     replica = ensemble[number].replica
     return Console(
         replica,
-        lambda: status_of(replica),
+        lambda: Status(replica),
         others or OtherReplicas(),
         lambda name: name.encode(),
         lambda seed: random.Random(seed).randint,

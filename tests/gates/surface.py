@@ -121,7 +121,7 @@ def shell_commands():
 def metrics():
     """Yield what the leader of three replicas tells in `/metrics` and in `mntr`."""
     ensemble = import_module("tests.replica.ensemble").ServedEnsemble.led(3)
-    status = import_module("coord.status.status").status_of(ensemble[ensemble.leader].replica)
+    status = import_module("coord.status.status").Status(ensemble[ensemble.leader].replica)
     text = import_module("coord.status.admin_pages").page("/metrics", status).body.decode()
     for name in re.findall(r"^# TYPE (\w+)", text, re.MULTILINE):
         yield "metric", "prometheus", name

@@ -11,7 +11,7 @@ from coord.cli.shell.table import COMMANDS as SHELL_COMMANDS
 from coord.config import Config, ReplicaConfig, load
 from coord.status import admin_pages
 from coord.status.four_letter_words import figures
-from coord.status.status import status_of
+from coord.status.status import Status
 from tests.pages import DEPLOYMENT, PAGES, ROOT, blocks, page
 from tests.replica.ensemble import ServedEnsemble
 
@@ -119,7 +119,7 @@ def test_each_configuration_key_is_explained():
 def test_each_metric_is_explained():
     """Once for the figures of one kind: `process_…` stands for many, `fsynctime` for its mean."""
     ensemble = ServedEnsemble.led(3)
-    status = status_of(ensemble[ensemble.leader].replica)
+    status = Status(ensemble[ensemble.leader].replica)
     exported = re.findall(
         r"^# TYPE (\w+)", admin_pages.page("/metrics", status).body.decode(), re.MULTILINE
     )

@@ -14,7 +14,7 @@ from coord.replica.divergence import (
 from coord.replica.messages import TreeRequest, decode
 from coord.state.record import HEAD_AT, sealed
 from coord.status.four_letter_words import NOT_SERVING, answer
-from coord.status.status import status_of
+from coord.status.status import Status
 from tests.replica.served import ServedClient
 
 
@@ -94,7 +94,7 @@ def test_clients_are_turned_away_while_a_state_is_fetched(ensemble, reloading):
     client.connect()
     ensemble.run(100)
     assert client.is_cut
-    status = status_of(ensemble[reloading].replica)
+    status = Status(ensemble[reloading].replica)
     assert (status.mode, status.serving) == ("looking", False)
     assert {answer(word, status) for word in ("cons", "srvr", "stat")} == {NOT_SERVING.encode()}
     assert status.warnings == ("it serves nobody: its state is fetched from the leader anew",)

@@ -9,7 +9,7 @@ import pytest
 from coord.replica.disk_reserve import MIB, Space
 from coord.status.four_letter_words import answer
 from coord.status.metrics import metrics
-from coord.status.status import Status, status_of
+from coord.status.status import ServerFacts, Status
 from tests.ensemble.commands import run
 from tests.replica.ensemble import ServedEnsemble
 
@@ -27,23 +27,24 @@ def moments() -> Iterator[Status]:
     """A replica's states: alone, leading, following, with writes under way, without a quorum."""
     single, three = ServedEnsemble(1), ServedEnsemble(3)
     for ensemble in (single, three):
-        yield status_of(ensemble[1].replica)
+        yield Status(ensemble[1].replica)
         ensemble.run(2000)
-    yield status_of(single[1].replica)
+    yield Status(single[1].replica)
     leader = three.leader
-    yield from (status_of(three[number].replica, warnings=(WARNING,)) for number in (1, 2, 3))
+    warned = ServerFacts(warnings=(WARNING,))
+    yield from (Status(three[number].replica, warned) for number in (1, 2, 3))
     client = three.client(leader)
     client.create("/a")
     three.run(100)
-    yield status_of(three[leader].replica)
+    yield Status(three[leader].replica)
     three.pause(*three.followers)
     client.create("/uncommitted")
     client.sync()
     three.run(300)
     three[leader].clients.disk_reserve.looked(Space(800 * MIB, 1 * MIB, 0, 0))
-    yield status_of(three[leader].replica)
+    yield Status(three[leader].replica)
     three.run(2000)
-    yield status_of(three[leader].replica)
+    yield Status(three[leader].replica)
 
 
 TELEGRAF = re.compile(r"zk_(\w+)\s+([\w.\-]+)")
@@ -69,14 +70,9 @@ def exporter(answer: str) -> dict[str, float]:
     return {name: float(value) for name, value, *_ in pairs if name[3:] not in TEXTS}
 
 
-@pytest.fixture(scope="module")
-def statuses() -> list[Status]:
-    return list(moments())
-
-
-def test_every_line_of_mntr_is_a_name_and_a_number_of_one_type(statuses):
+def test_every_line_of_mntr_is_a_name_and_a_number_of_one_type():
     types: dict[str, type] = {}
-    for status in statuses:
+    for status in moments():
         for name, value in telegraf(told("mntr", status)).items():
             assert type(value) is types.setdefault(name, type(value)), name
         assert exporter(told("mntr", status))["zk_znode_count"] == status.node_count
@@ -89,7 +85,7 @@ def test_followers_are_counted_as_long_as_they_answer():
     leader = three.leader
 
     def followers() -> tuple[float, ...]:
-        table = exporter(told("mntr", status_of(three[leader].replica)))
+        table = exporter(told("mntr", Status(three[leader].replica)))
         names = ("synced_followers", "learners", "coord_voters_counting", "coord_voters_configured")
         return tuple(table[f"zk_{name}"] for name in names)
 
@@ -101,16 +97,17 @@ def test_followers_are_counted_as_long_as_they_answer():
     three.run(500)
     assert followers() == (2, 2, 3, 3)
     three.change({leader, three.followers[0]}, learners={three.followers[1]})
-    table = exporter(told("mntr", status_of(three[leader].replica)))
+    table = exporter(told("mntr", Status(three[leader].replica)))
     assert table["zk_synced_non_voting_followers"] == 1
 
 
 def test_syncs_that_wait_are_counted():
-    assert [status.connections.syncing_count for status in moments()][-3:] == [0, 1, 1]
+    waiting = [exporter(told("mntr", status))["zk_pending_syncs"] for status in moments()]
+    assert waiting[-3:] == [0, 1, 1]
 
 
-def test_all_that_mntr_told_in_texts_is_told_by_a_word_of_its_own(statuses):
-    leading = next(status for status in statuses if status.mode == "leader")
+def test_all_that_mntr_told_in_texts_is_told_by_a_word_of_its_own():
+    leading = next(status for status in moments() if status.mode == "leader")
     lines = dict(line.split("\t") for line in told("tell", leading).splitlines())
     assert lines["zk_coord_voters"] == "1 2 3"
     assert lines["zk_coord_quorums"] == "majority"
@@ -119,10 +116,10 @@ def test_all_that_mntr_told_in_texts_is_told_by_a_word_of_its_own(statuses):
     assert int(lines["zk_coord_digest"], 16) == leading.digest
 
 
-def test_the_metrics_are_as_prometheus_wants_them(statuses):
+def test_the_metrics_are_as_prometheus_wants_them():
     if shutil.which("promtool") is None:
         pytest.skip("promtool is not installed: it comes with the package prometheus")
-    for status in statuses:
+    for status in moments():
         page = metrics(status)
         checked = run("promtool", "check", "metrics", typed=page)
         assert (checked.returncode, checked.stdout, checked.stderr) == (0, "", ""), page

@@ -6,7 +6,6 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-import attrs
 import pytest
 
 from coord.cli.slots import uncommitted_slots, voted_slots
@@ -14,15 +13,15 @@ from coord.operations.slices import SLICE_NAMES
 from coord.status.admin_pages import page
 from coord.status.diagnosis import diagnose
 from coord.status.four_letter_words import answer
-from coord.status.quorums import missing, votes
-from coord.status.status import status_of
+from coord.status.quorums import majority_lag, missing, votes
+from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient
 
 
 def exported(ensemble):
     """The lag of a majority behind the leader, by `mntr` and by /metrics."""
-    status = status_of(ensemble[ensemble.leader].replica)
+    status = Status(ensemble[ensemble.leader].replica)
     told = answer("mntr", status).decode() + page("/metrics", status).body.decode()
     return tuple(map(int, re.findall(r"^(?:zk_)?coord_majority_lag\s(\d+)$", told, re.MULTILINE)))
 
@@ -43,7 +42,7 @@ def test_what_is_committed_and_not_on_a_majority_yet_is_exported():
     ensemble.resume()
     ensemble.run(500)
     assert exported(ensemble) == (0, 0)
-    assert all(status_of(ensemble[number].replica).majority_lag == 0 for number in (1, 2, 3))
+    assert all(majority_lag(ensemble[number].node) == 0 for number in (1, 2, 3))
 
 
 def test_what_a_fast_quorum_has_decided_is_on_a_majority():
@@ -93,7 +92,7 @@ def test_before_the_founding_all_voters_are_missed_though_a_majority_runs():
     ensemble = ServedEnsemble(3)
     ensemble.stop(3)
     ensemble.run(5000)
-    rows = [told(status_of(ensemble[number].replica)) for number in (1, 2)]
+    rows = [told(Status(ensemble[number].replica)) for number in (1, 2)]
     assert "all voters are needed: start replica 3" in diagnose(rows).findings[0]
     assert uncommitted_slots(rows) == voted_slots(rows) == []
 
@@ -106,7 +105,7 @@ def test_while_a_change_is_half_way_who_is_to_leave_is_missed_too():
     five[leader].node.change(five.configuration([leader, near, gone[0]], f"weighted {weights} R=2"))
     five[leader].input(lambda: None)
     five.run(5000)
-    status = status_of(five[leader].replica)
+    status = Status(five[leader].replica)
     row = told(status)
     assert f"start replica {gone[0]}, {gone[1]} or {gone[2]} (" in status.missing
     assert diagnose([row]).findings[0] == status.missing
@@ -117,7 +116,7 @@ def test_clients_over_tls_are_listed_apart():
     ensemble = ServedEnsemble.led(1)
     plain, secure = ensemble.client(1), ensemble.client(1)
     secure.is_secure = True
-    told = json.loads(page("/commands/cons", status_of(ensemble[1].replica)).body)
+    told = json.loads(page("/commands/cons", Status(ensemble[1].replica)).body)
     kinds = ("connections", "secure_connections")
     found = [[each["session_id"] for each in told[kind]] for kind in kinds]
     assert found == [[f"0x{each.connection.session_id:x}"] for each in (plain, secure)]
@@ -158,7 +157,7 @@ def test_very_many_watches_are_listed_in_slices_while_they_change():
     for number in range(2 * SLICE_NAMES):
         first.exists(f"/{number:05}", watch=True)
     second.exists("/00001", watch=True)
-    status, told = status_of(ensemble[1].replica), {}
+    status, told = Status(ensemble[1].replica), {}
     for word in ("wchc", "wchp"):
         change = partial(second.exists, f"/{word}", watch=True)
         told[word] = listed(ensemble[1], word, status, change)
@@ -174,7 +173,7 @@ def test_lists_of_long_paths_are_cut_off_by_their_bytes_and_say_so():
         watcher = ensemble.client(1).connection
         for path in paths:
             ensemble[1].clients.watches.add(watcher, path, 1)
-    status = status_of(ensemble[1].replica)
+    status = Status(ensemble[1].replica)
     assert listed(ensemble[1], "wchc", status).endswith("is cut off here, after 256 MiB\n\n")
     body = page("/commands/wchc", status).body
     assert len(body) < 3 << 20
@@ -188,14 +187,14 @@ def test_a_reset_is_for_people_and_monitoring_counts_on():
 
     def told(word: str) -> object:
         ensemble[1].replica.reset_counts(word)
-        return answer(word, status_of(ensemble[1].replica))
+        return answer(word, Status(ensemble[1].replica))
 
-    before = told("mntr"), page("/metrics", status_of(ensemble[1].replica))
+    before = told("mntr"), page("/metrics", Status(ensemble[1].replica))
     assert b"\nReceived: 0\n" not in told("srvr")
     assert (told("crst"), told("srst")) == (b"Connection stats reset.\n", b"Server stats reset.\n")
     assert b"\nReceived: 0\nSent: 0\n" in told("srvr")
     assert b"recved=0,sent=0" in told("cons")
-    assert (told("mntr"), page("/metrics", status_of(ensemble[1].replica))) == before
+    assert (told("mntr"), page("/metrics", Status(ensemble[1].replica))) == before
 
 
 def test_half_of_the_voters_are_no_majority():
@@ -211,8 +210,8 @@ def test_a_write_of_an_hour_counts_in_each_report_in_its_unit():
     replica = ServedEnsemble.led(1)[1].replica
     replica.measurements.log_syncs.__init__()
     replica.measurements.log_syncs.add(3_600_000.0)
-    lines = page("/metrics", status_of(replica)).body.decode().splitlines()
-    lines += answer("mntr", status_of(replica)).decode().splitlines()
+    lines = page("/metrics", Status(replica)).body.decode().splitlines()
+    lines += answer("mntr", Status(replica)).decode().splitlines()
     assert {
         'coord_log_sync_seconds_bucket{le="+Inf"} 1',
         "coord_log_sync_seconds_sum 3600.0",
@@ -222,6 +221,7 @@ def test_a_write_of_an_hour_counts_in_each_report_in_its_unit():
 
 
 def test_a_digest_in_mntr_survives_a_tool_that_has_only_floats():
-    status = attrs.evolve(status_of(ServedEnsemble.led(1)[1].replica), digest=(1 << 64) - 1)
+    status = Status(ServedEnsemble.led(1)[1].replica)
+    status.digest = (1 << 64) - 1
     digest = int(re.search(rb"zk_coord_digest\t(\d+)", answer("mntr", status))[1])
     assert int(float(digest)) == digest > 0
