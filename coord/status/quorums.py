@@ -78,6 +78,9 @@ def silent(replica: Replica) -> set[int]:
 
     A leader asks with each heartbeat, and a voter without a leader at least once per election
     timeout. A follower asks nobody, so it cannot tell.
+
+    Two followers exchange nothing, so after a leader's end their last contact is old. A peer that
+    does not follow this replica is therefore silent only once it has also left a ping unanswered.
     """
     node, election_ms = replica.node, replica.settings.node.election_ms
     if node.leader == replica.id:
@@ -86,7 +89,12 @@ def silent(replica: Replica) -> set[int]:
         since_ms = replica.now_ms - 2 * election_ms
     else:
         return set()
-    return {peer for peer, link in replica.links.ready.items() if link.heard_ms < since_ms}
+    following = {each.peer for each in node.peers if each.stored >= 0}
+    return {
+        peer
+        for peer, link in replica.links.ready.items()
+        if link.heard_ms < since_ms and (link.is_silent or peer in following)
+    }
 
 
 def majority_lag(node: Node) -> int:

@@ -89,8 +89,8 @@ def test_a_leader_that_stands_still_is_told_as_silent(quiet):
     quiet.run(4000)
     assert quiet.news(quiet.leader) == [
         (WARNING, f"an election begins: replica {silent}, which led, does not answer"),
-        (WARNING, f"replica {silent} is connected, but does not answer"),
         (INFO, "this replica leads (epoch 2)"),
+        (WARNING, f"replica {silent} is connected, but does not answer"),
     ]
     quiet.resume()
     quiet.run(1000)
@@ -100,6 +100,22 @@ def test_a_leader_that_stands_still_is_told_as_silent(quiet):
         (WARNING, "an election begins: others did not hear this replica, which led"),
         (INFO, f"replica {quiet.leader} leads (epoch 2)"),
     ]
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+def test_a_follower_that_nobody_asked_before_an_election_is_not_silent(voters):
+    """Two followers exchange nothing. With five voters, the election ends before one is heard."""
+    ensemble = LoggedEnsemble.led(voters)
+    ensemble.run(5000)
+    leader, (far, *near) = ensemble.leader, ensemble.followers
+    ensemble.stop(leader)
+    ensemble.until(lambda: any(ensemble.node(n).leader != leader for n in near))
+    for number in near:
+        ensemble.network.hold(far, number, 400_000)
+    ensemble.run(5000)
+    lines = [text for number in near for _level, text in ensemble.news(number)]
+    assert any("leads (epoch 2)" in text for text in lines)
+    assert f"replica {far} is connected, but does not answer" not in lines
 
 
 def test_a_leader_that_hands_over_is_no_warning(quiet):
