@@ -40,7 +40,7 @@ COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5", "trio>=0.27"]
 ALIAS = Path(".build/_coord_alias.py")
 STUBS = ".build/stub.py"  # writes client/*.pyi, which setuptools takes along, and a link
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
-COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/server.py
+COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/tasks/monitoring.py
 REASON = Path("coord/not_compiled.txt")  # read by both, too
 # What Python's own flags ask for takes longer on the generated code than to compile it.
 NO_WARNINGS = ["-Wno-all", "-Wno-sign-compare"]

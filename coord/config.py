@@ -364,7 +364,7 @@ def load(path: Path) -> Config:
     try:
         text = read_text(path)
         if is_zoo_cfg(text):
-            return _translated(ZooCfg.of(text, java_flags(path.parent)))
+            return _translated(ZooCfg(text, java_flags(path.parent)))
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "
@@ -378,7 +378,8 @@ def _translated(found: ZooCfg) -> Config:
     if found.faults:
         raise ConfigError([f"a configuration file of ZooKeeper: {each}" for each in found.faults])
     if found.unused:
-        LOG.warning("read as a file of ZooKeeper; ignored keys: %s", ", ".join(found.unused))
+        ignored = ", ".join(sorted(found.unused))
+        LOG.warning("read as a file of ZooKeeper; ignored keys: %s", ignored)
     if found.admin_closed_by:
         LOG.warning(
             "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"

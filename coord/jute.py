@@ -40,21 +40,21 @@ class EncodeError(ValueError):
 
 
 class Encoding(enum.Enum):
-    """The encodings that the field types below name in their annotations."""
+    """The encodings of the field types below. A number's value is its format for `struct`."""
 
-    BOOL = "?"
-    INT = "i"
-    LONG = "q"
-    UNSIGNED = "Q"
-    TEXT = "text"
-    NAME = "text, never null"
-    BUFFER = "bytes"
-    BYTES = "bytes, never null"
-    VECTOR = "items"
-    ITEMS = "items, never null"
-    TRAILING_BOOL = "the last byte, or nothing"
-    TRAILING_LONG = "the last eight bytes, or nothing"
-    REST = "all bytes that are left"
+    BOOL = "?"  # one byte; every value but 0 reads as true
+    INT = "i"  # four bytes, signed
+    LONG = "q"  # eight bytes, signed
+    UNSIGNED = "Q"  # eight bytes; only in coord's own records
+    TEXT = "a length and UTF-8, or null"
+    NAME = "a length and UTF-8; null is an error"
+    BUFFER = "a length and bytes, or null"
+    BYTES = "a length and bytes; null is an error"
+    VECTOR = "a count and so many items, or null"
+    ITEMS = "a count and so many items; null is an error"
+    TRAILING_BOOL = "a byte that old peers leave out, which reads as None"
+    TRAILING_LONG = "eight bytes that are left out for 0"
+    REST = "all bytes up to the end, possibly none"
 
 
 _SCALARS = frozenset({Encoding.BOOL, Encoding.INT, Encoding.LONG, Encoding.UNSIGNED})
@@ -68,43 +68,20 @@ _DECODERS: dict[type, Callable[[bytes, int], tuple[Any, int]]] = {}
 T = TypeVar("T")
 
 Bool = Annotated[bool, Encoding.BOOL]
-"""One byte; every value but 0 reads as true."""
-
 Int = Annotated[int, Encoding.INT]
-"""Four bytes, signed."""
-
 Long = Annotated[int, Encoding.LONG]
-"""Eight bytes, signed."""
-
 Unsigned = Annotated[int, Encoding.UNSIGNED]
-"""Eight bytes, unsigned; unknown to ZooKeeper, for records of our own."""
-
 Text = Annotated[str | None, Encoding.TEXT]
-"""A length and UTF-8, or null."""
-
 Name = Annotated[str, Encoding.NAME]
-"""As `Text`, but a null that arrives is an error."""
-
 Buffer = Annotated[bytes | None, Encoding.BUFFER]
-"""A length and bytes, or null."""
-
 Bytes = Annotated[bytes, Encoding.BYTES]
-"""As `Buffer`, but a null that arrives is an error."""
-
 Vector = Annotated[tuple[T, ...] | None, Encoding.VECTOR]
-"""A count and so many items, or null."""
-
 Items = Annotated[tuple[T, ...], Encoding.ITEMS]
-"""As `Vector`, but a null that arrives is an error."""
 
+# Only the last field of a record may have one of these types.
 TrailingBool = Annotated[bool | None, Encoding.TRAILING_BOOL]
-"""A last byte that old peers leave out, which reads as None. Only as the last field."""
-
 TrailingLong = Annotated[int, Encoding.TRAILING_LONG]
-"""Eight bytes that are left out for 0. Only as the last field."""
-
 Rest = Annotated[bytes, Encoding.REST]
-"""All bytes up to the end, possibly none. Only as the last field."""
 
 
 def encode(record: object) -> bytes:
@@ -341,20 +318,16 @@ class _EncoderSource(_Source):
         if field.kind in _SCALARS:
             self.number(field.kind.value, value)
         elif field.kind is Encoding.TRAILING_BOOL:
-            self.flush()
-            self.parts.append(f"(b'' if {value} is None else b'\\1' if {value} else b'\\0')")
+            self._part(f"(b'' if {value} is None else b'\\1' if {value} else b'\\0')")
         elif field.kind is Encoding.TRAILING_LONG:
-            self.flush()
             pack = self.constant(struct.Struct(">q").pack)
-            self.parts.append(f"({pack}({value}) if {value} else b'')")
+            self._part(f"({pack}({value}) if {value} else b'')")
         elif field.kind is Encoding.REST:
-            self.flush()
-            self.parts.append(value)
+            self._part(value)
         elif isinstance(field.kind, Encoding):
             self._sized(field, value)
         elif _is_self_coded(field.kind):
-            self.flush()
-            self.parts.append(f"{value}.to_jute()")
+            self._part(f"{value}.to_jute()")
         else:
             record = self.name()
             self.add(f"{record} = {value}")
@@ -366,6 +339,10 @@ class _EncoderSource(_Source):
         if self.run:
             run, values = self.take_run()
             self.parts.append(f"{self.constant(run.pack)}({', '.join(values)})")
+
+    def _part(self, expression: str) -> None:
+        self.flush()
+        self.parts.append(expression)
 
     def joined(self) -> str:
         """Return the expression of all parts so far, and start over."""
@@ -387,8 +364,7 @@ class _EncoderSource(_Source):
         if field.kind in _NULLABLE:
             self.depth -= 1
         self.number("i", length)
-        self.flush()
-        self.parts.append(body)
+        self._part(body)
 
     def _items(self, item: Field, body: str) -> None:
         outer = self.formats, self.run, self.parts

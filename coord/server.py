@@ -6,23 +6,17 @@ If the replica finds its tree or log damaged, `run` builds it again in the same 
 import gc
 import logging
 import os
-import platform
 import random
 import secrets
 import signal
-import socket
 import time
-from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
-from functools import cache, partial
-from importlib import import_module
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from shlex import quote
-from types import FunctionType
-from typing import Final, TypeVar
+from typing import TypeVar
 
-import attrs
 import trio
 
 from coord import jute
@@ -43,8 +37,7 @@ from coord.sasl import logins
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.status.event_log import Level, Line
-from coord.status.four_letter_words import answer, refusal
-from coord.status.status import Status, status_of
+from coord.status.quorums import is_spare
 from coord.storage.errors import (
     DamagedEntry,
     DamagedLog,
@@ -52,7 +45,6 @@ from coord.storage.errors import (
     DataFolderError,
     StorageError,
 )
-from coord.storage.file_systems import doubts
 from coord.storage.folder import give_to_owner
 from coord.storage.founding import rescue_last_disk
 from coord.storage.recovery import way_out
@@ -62,11 +54,19 @@ from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chore, Chores
-from coord.tasks.client_connections import ClientSocket
-from coord.tasks.faults import FAILED_ANSWER, Complaints, Containment
-from coord.tasks.lifecycle import before_a_signal, can_begin, hand_over, warm_up
+from coord.tasks.faults import Complaints
+from coord.tasks.lifecycle import (
+    before_a_signal,
+    can_begin,
+    finish_loading,
+    hand_over,
+    log_start,
+    warm_up,
+)
 from coord.tasks.listeners import Listeners
 from coord.tasks.lost_disks import LostDisks
+from coord.tasks.monitoring import COMMIT as COMMIT
+from coord.tasks.monitoring import Monitoring
 from coord.tasks.open_files import OpenFiles
 from coord.tasks.poller import Poller
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
@@ -87,15 +87,9 @@ LOG = logging.getLogger(__name__)
 AUDIT_LOG = logging.getLogger("coord.audit")
 AUDIT_LOG.setLevel(logging.INFO)  # whatever --log-level says
 E = TypeVar("E", bound=Exception)
-Task = Callable[[], Awaitable[None]]
 STARTS_SKIPPED = 1 << 16
 """An overtaken replica skips this many start numbers. It replays the log from the beginning, so
 later starts may follow the first one that it meets."""
-GARBAGE_OBJECTS = 50_000
-"""The garbage collector's first threshold. It is high because little here is cyclic."""
-LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
-"""Python imports these at their first use, when an upgrade may have replaced their files."""
-EVENTS_KEPT = 100
 DELETIONS_KEPT = 4096
 """The most deletes that the console can take from the replica at a time."""
 RELOADS_MAX = 3
@@ -111,25 +105,24 @@ class StopError(Exception):
 
 
 class Server:
-    """A `Replica` with its loop, disk threads, checkpointer and reporters; also its `Driver`."""
+    """The `Driver` of one `Replica`, with its loop, its disk threads and its monitoring."""
 
     def __init__(self, config: Config, storage: Storage, service_manager: ServiceManager) -> None:
         """Raises for a damaged tree, or one from a newer release. The storage stays open then."""
         self.config = config
+        self.tell, self.warn = partial(_tell, config.id), partial(_warn, config.id)
+        self.complain = Complaints(self.warn).say
         self._storage = storage
         self._began_empty = storage.is_new
-        self._started_ms = clock_ms()
         self._poller = Poller()
         self._log_writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
         self._tree_writer = Writer(self._poller, "tree writer")
-        self.complain = Complaints(self.warn).say
-        self._containment = Containment(self.complain)
         self._checkpointer = Checkpointer(
             storage, self._tree_writer, self.complain, lambda: self.replica.disk_reserve
         )
         self.backups = LiveBackups(self._checkpointer)
         try:
-            self.replica = Replica(
+            self.replica = replica = Replica(
                 _settings_of(config, storage.log.disk_id, self.wall_ms()),
                 _recovered_from(storage),
                 self._checkpointer,
@@ -140,22 +133,12 @@ class Server:
         except BaseException:
             self._stop()
             raise
-        self.loop = ReplicaLoop(
-            self.replica, self._poller, storage.log, self._log_writers, self._checkpointer
+        self.loop = loop = ReplicaLoop(
+            replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )
-        self._disk_space = DiskSpace(
-            config.data_dir,
-            self._checkpointer.file_bytes,
-            storage.map_space,
-            lambda: storage.log.reusable_bytes,
-            self.replica.disk_reserve,
-        )
-        self._open_files = OpenFiles(storage, self._is_spare, self.tell)
-        self._events: deque[tuple[int, Line]] = deque(maxlen=EVENTS_KEPT)
-        """The newest lines about the ensemble and their times, for the console."""
-        self._reporter = Reporter(
-            self.replica, config, service_manager, self._tell_event, lambda: self.loop.is_writing
-        )
+        reporter = Reporter(replica, config, service_manager, self.tell, lambda: loop.is_writing)
+        files = OpenFiles(storage, partial(is_spare, replica), self.tell)
+        self._monitoring = Monitoring(config, replica, reporter, files, self.backups, self.complain)
 
     # ------------------------------------------------------------------------ Driver of the replica
 
@@ -192,29 +175,7 @@ class Server:
 
     def answer_command(self, word: str) -> bytes | Slices:
         """Answer a four-letter word."""
-        # `coord status` needs `tell`, and read-only clients need `isro`.
-        allowed = {"tell", "isro", *self.config.four_letter_words}
-        if allowed.isdisjoint((word, "*")):
-            return refusal(word)
-        with self._containment:
-            self.replica.reset_counts(word)
-            text = answer(word, self._status())
-            if isinstance(text, bytes):
-                return text
-            return self._containment.steps(text, [FAILED_ANSWER])
-        return FAILED_ANSWER
-
-    def warn(self, line: str) -> None:
-        """Log a warning."""
-        self.tell(Line(Level.WARNING, line))
-
-    def tell(self, line: Line) -> None:
-        """Log a line under this replica's id."""
-        _tell(self.config.id, line)
-
-    def _tell_event(self, line: Line) -> None:
-        self._events.append((self.wall_ms(), line))
-        self.tell(line)
+        return self._monitoring.answer_command(word)
 
     # ------------------------------------------------------------------------------ its tasks
 
@@ -238,21 +199,58 @@ class Server:
         self, nursery: trio.Nursery, signals: AsyncIterator[int]
     ) -> Exception | None:
         """Listen and serve. A failure to listen is returned, or the nursery would wrap it."""
+        config, reporter = self.config, self._monitoring.reporter
         try:
-            listeners = Listeners(self.config, self._poller, self.replica, self.warn, nursery)
-            admin, console_chores = self._admin(listeners)
-            admin += self._metrics()
+            listeners = Listeners(config, self._poller, self.replica, self.warn, nursery)
+            console_chores = self._serve_http(nursery, listeners)
         except (CredentialError, ListenError, StartError) as error:
             return error
         for line in self._storage.warnings:
             self.warn(line)
-        self._disk_space.look()
+        disk_space = DiskSpace(self._storage, self.replica.disk_reserve)
+        disk_space.look()
         nursery.start_soon(self._end_on_signal, signals)
-        nursery.start_soon(warm_up)
-        for task in (self._create_write_ahead_file, self._reporter.watch_certificates, *admin):
+        for task in (warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
-        await self.loop.run(self._started, self._chores(listeners, console_chores))
+        chores = Chores(
+            listeners.follow_members,
+            disk_space.look,
+            self._monitoring.open_files.look,
+            AddressFile(config.data_dir).look,
+            MemoryTrimmer().look,
+            self.backups.look,
+            LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).look,
+            reporter.report,
+            *console_chores,
+        )
+        await self.loop.run(self._started, chores)
         return None
+
+    def _serve_http(self, nursery: trio.Nursery, listeners: Listeners) -> list[Chore]:
+        """Open the admin and the metrics address, if any, and return the console's chores."""
+        config, chores = self.config, []
+        try:
+            if config.admin_address is not None:
+                from coord.tasks.console_site import AdminSite
+
+                site = AdminSite(config, self._monitoring, self._poller, listeners, self)
+                nursery.start_soon(site.admin.serve)
+                chores = site.chores
+            if config.metrics_address is not None:
+                from coord.tasks.admin import Admin, only_metrics
+
+                sockets = listen("metrics_address", config.metrics_address)
+                answer = partial(only_metrics, self._monitoring.status)
+                nursery.start_soon(Admin(sockets, answer, self.complain).serve)
+        except ImportError as error:
+            key = "admin_address" if config.admin_address else "metrics_address"
+            raise StartError(f"{key} needs what is not installed: {error}") from None
+        return chores
+
+    def _started(self) -> None:
+        log_start(self.config, self.tell, self.warn, began_empty=self._began_empty)
+        self._monitoring.reporter.remember(Line(Level.INFO, "this replica has started"))
+        finish_loading()
 
     async def _create_write_ahead_file(self) -> None:
         """Create the write-ahead file once the format level rules out releases that ignore it."""
@@ -266,28 +264,15 @@ class Server:
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return
 
+    async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
+        self._monitoring.reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
+        await hand_over(self.replica, self.loop.hurry, self.tell, signals)
+        self.loop.stop()
+
     def _end_writes(self) -> None:
         """Wait until no log write is in flight."""
         for writer in self._log_writers:
             writer.run(lambda: None)
-
-    def _chores(self, listeners: Listeners, further: tuple[Chore, ...]) -> Chores:
-        return Chores(
-            listeners.follow_members,
-            self._disk_space.look,
-            self._open_files.look,
-            AddressFile(self.config.data_dir).look,
-            MemoryTrimmer().look,
-            self.backups.look,
-            LostDisks(self.replica, self.config.data_dir, is_alone=self.config.is_alone).look,
-            self._reporter.report,
-            *further,
-        )
-
-    def _is_spare(self) -> bool:
-        membership = self.replica.node.membership
-        system, others = membership.system, set(membership.other_voters)
-        return system.is_election_quorum(others) and system.is_replication_quorum(others)
 
     def _prepare_rebuild(self, fault: Exception) -> None:
         """Store what the next start needs, so that a crash cannot lose it."""
@@ -298,132 +283,15 @@ class Server:
         elif self.config.has_other_voters:
             self._storage.distrust_tree(str(fault))
 
-    async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
-        self._reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
-        await hand_over(self.replica, self.loop.hurry, self.tell, signals)
-        self.loop.stop()
-
-    def _started(self) -> None:
-        self._say_started()
-        self._events.append((self.wall_ms(), Line(Level.INFO, "this replica has started")))
-        for line in doubts(self.config.data_dir, os.environ):
-            self.warn(line)
-        self._load_rest()
-        # What exists now lives until the end, so the collector need not scan it again.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
-
-    def _load_rest(self) -> None:
-        """Load everything that is needed later, because an upgrade may replace the package."""
-        with suppress(ImportError, OSError):  # the answer that needs it will report this
-            for name in LATE_IMPORTS:
-                import_module(name)
-            if self.config.admin_address is not None:
-                from coord.console.pages import FILES
-
-                for name, _type in FILES.values():
-                    _console_file(name)
-
-    def _say_started(self) -> None:
-        config = self.config
-        addresses = [config.listen, config.tls_client_address]
-        clients = " and ".join(str(address) for address in addresses if address is not None)
-        where = f"clients at {clients}, data in {config.data_dir}"
-        if self._began_empty:  # this reveals a wrong path or a missing volume
-            where += ", an empty folder"
-        build = "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
-        self.tell(Line(Level.INFO, f"started, {where} ({build})"))
-        if NOT_COMPILED:
-            self.warn(
-                f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to"
-                " twice the processor time: install a C compiler and Python's headers (on"
-                " Debian: gcc libc6-dev python3-dev), then coord again"
-            )
-
     def _stop(self) -> None:
         """Close everything but the storage."""
-        self._poller.close_sockets(kept=(*self._log_writers, self._tree_writer))
+        writers = (*self._log_writers, self._tree_writer)
+        self._poller.close_sockets(kept=writers)
         self.backups.end()
         self._checkpointer.stop()
-        for writer in (*self._log_writers, self._tree_writer):
+        for writer in writers:
             writer.close()
         self._poller.close()
-
-    def _admin(self, listeners: Listeners) -> tuple[list[Task], tuple[Chore, ...]]:
-        """Return the task and the chores for the admin address; imported only if there is one."""
-        config = self.config
-        if config.admin_address is None:
-            return [], ()
-        try:
-            from coord.console.pages import Console
-            from coord.status.admin_pages import AdminRequest, Page, page
-            from coord.tasks.admin import Admin
-            from coord.tasks.console_site import AdminSite, editing_rules
-            from coord.tasks.neighbours import Neighbours
-        except ImportError as error:
-            raise StartError(f"admin_address needs what is not installed: {error}") from None
-        sockets = listen("admin_address", config.admin_address)
-        neighbours = Neighbours(self.replica, listeners.client_context)
-        console = Console(
-            self.replica,
-            self._status,
-            neighbours.answers,
-            _console_file,
-            _chance,
-            clocks=self,
-            rules=editing_rules(config),
-            events=self._events,
-        )
-
-        def other_page(request: AdminRequest) -> Page:
-            if not request.is_probe:
-                self.replica.reset_counts(request.path.removeprefix("/commands/"))
-            return page(request.path, self._status())
-
-        admit = partial(ClientSocket, self._poller, self.replica.clients)
-        site = AdminSite(config, console, neighbours, admit, other_page)
-        admin = Admin(sockets, site.answer, self.complain, takes_posts=bool(config.console_editors))
-        return [admin.serve], tuple(partial(self._contained, each) for each in console.chores)
-
-    def _contained(self, chore: Chore) -> float:
-        """Do a chore whose failure must not end the replica."""
-        with self._containment:
-            return chore()
-        return 1.0
-
-    def _metrics(self) -> list[Task]:
-        address = self.config.metrics_address
-        if address is None:
-            return []
-        try:
-            from coord.status.admin_pages import AdminRequest, Page, page
-            from coord.tasks.admin import Admin
-        except ImportError as error:
-            raise StartError(f"metrics_address needs what is not installed: {error}") from None
-
-        def answer_get(request: AdminRequest) -> Page:
-            if request.path == "/metrics":
-                return page(request.path, self._status())
-            return Page(404, "text/plain", b"only /metrics is here\n")
-
-        return [Admin(listen("metrics_address", address), answer_get, self.complain).serve]
-
-    def _status(self) -> Status:
-        status = status_of(
-            self.replica,
-            self.config.shown,
-            _environment(),
-            self._started_ms,
-            (*filter(None, [self._open_files.warning]), *self._reporter.warnings),
-        )
-        return attrs.evolve(
-            status,
-            disk_hangs=self._reporter.disk_hangs,
-            files_gone=bool(self._open_files.warning),
-            followed_until_s=self.backups.followed_until_s,
-            rehearsed_s=self.backups.rehearsed_s,
-        )
 
 
 Join = Callable[[Config], Awaitable[Config]]
@@ -433,10 +301,12 @@ Join = Callable[[Config], Awaitable[Config]]
 async def run(config: Config, join: Join | None = None) -> None:
     """Run one replica until it is told to end; raises StartError, StopError."""
     take_descriptors()
-    service_manager = ServiceManager(os.environ)
     fault = ""
     warn = partial(_warn, config.id)
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+    with (
+        closing(ServiceManager(os.environ)) as service_manager,
+        trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals,
+    ):
         for line in config.doubts:
             warn(line)
         if not await can_begin(config, warn, service_manager, signals):
@@ -453,8 +323,8 @@ def _tell(replica: int, line: Line) -> None:
     LOG.log(line.level, "%s", line.text, extra={"replica": replica})
 
 
-def _warn(replica: int, text: str) -> None:
-    _tell(replica, Line(Level.WARNING, text))
+def _warn(replica: int, line: str) -> None:
+    _tell(replica, Line(Level.WARNING, line))
 
 
 def _audit(replica: int, entry: Entry) -> None:
@@ -607,36 +477,3 @@ def _genesis(config: Config) -> Settings:
         super_digest=config.super_digest or None,
         ttl_nodes=config.ttl,
     ).with_digest_algorithms(config.digest_algorithms)
-
-
-@cache
-def _console_file(name: str) -> bytes:
-    return Path(__file__).with_name("console").joinpath(name).read_bytes()
-
-
-def _chance(seed: int) -> Callable[[int, int], int]:
-    return random.Random(seed).randint
-
-
-def _of_build(name: str) -> str:
-    record = Path(__file__).with_name(name)
-    return record.read_text(encoding="utf-8").strip() if record.is_file() else ""
-
-
-COMMIT: Final = _of_build("commit.txt")
-"""Read at the start, so that it names the running code even after an upgrade; "" if unknown."""
-NOT_COMPILED: Final = _of_build("not_compiled.txt")
-"""Why the build could not compile; "" if it did, or was told not to."""
-
-
-def _environment() -> tuple[tuple[str, str], ...]:
-    return (
-        ("coord.commit", COMMIT),
-        *([("coord.not_compiled", NOT_COMPILED)] if NOT_COMPILED else []),
-        ("host.name", socket.gethostname()),
-        ("python.version", platform.python_version()),
-        ("os.name", platform.system()),
-        ("os.arch", platform.machine()),
-        ("os.version", platform.release()),
-        ("process.pid", str(os.getpid())),
-    )

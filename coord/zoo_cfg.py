@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.consensus.epochs import REPLICA_MAX
-from coord.frozen import frozen
 from coord.lazy import lazy_pattern
 from coord.location import located
 from coord.replica.origin import REQUEST_BYTES_MAX
@@ -48,59 +47,6 @@ ADMIN_PORT: Final = "8080"
 METRICS_PORT: Final = "7000"
 
 
-@frozen
-class ZooCfg:
-    """A translated zoo.cfg, with its unused keys and its faults."""
-
-    settings: dict[str, Any]
-    """The settings as coord's TOML file would hold them."""
-    unused: list[str]
-    faults: list[str]
-    admin_closed_by: list[str]
-    """The keys that keep the file's admin address closed."""
-
-    @classmethod
-    def of(cls, text: str, flags: str = "") -> "ZooCfg":
-        """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
-
-        `flags` comes from `java_flags`. As in ZooKeeper, the last flag wins, and the file over it.
-        """
-        flagged = dict(_DIGEST_FLAG.findall(os.path.expandvars(flags)))
-        given = _Properties(flagged | dict(_properties(text)))
-        if "$" in given.left.get(_DIGEST_ALG, ""):  # a script's own variable
-            unknown = f"{_DIGEST_ALG}={given.take(_DIGEST_ALG)}"
-            given.left[f"{unknown} (write its value into this file)"] = ""
-        if "dynamicConfigFile" in given.left:
-            dynamic = read_text(located(given.take("dynamicConfigFile")))
-            given.left |= dict(_properties(dynamic))
-            given.take("version")
-        settings = given.settings()
-        closing = [
-            key
-            for key, value in given.left.items()
-            if _SECURITY_KEY.fullmatch(key) and value.lower() not in _OFF
-        ]
-        if closing:
-            given.faults.append(
-                f"{', '.join(closing)}: coord has its own settings for TLS and SASL, and without"
-                " them would let in clients that this file keeps out. Write a TOML file, with"
-                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
-                " require_auth"
-            )
-        if given.take(_DIGEST_LOGINS, "true").lower() != "true":
-            given.faults.append(
-                f"{_DIGEST_LOGINS}: coord always accepts digest logins, and would let in clients"
-                " that this file keeps out. Remove the digest entries of your ACLs, then this key"
-            )
-        admin_tls = [key for key in _ADMIN_TLS if given.take(key).lower() not in _OFF]
-        admin, metrics = given.http_addresses(wants_tls=bool(admin_tls))
-        places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
-        settings |= {key: place for key, place in places.items() if place}
-        return cls(
-            settings, sorted(given.left), given.faults, admin_tls if admin or metrics else []
-        )
-
-
 def is_zoo_cfg(text: str) -> bool:
     """Whether a text is a zoo.cfg, and not a coord file with a typo."""
     return bool(_ZK_KEY.search(text)) and not _COORD_KEY.search(text)
@@ -116,18 +62,53 @@ def java_flags(folder: Path) -> str:
     return "\n".join(texts)
 
 
-class _Properties:
-    """The properties of a file. `take` removes one, so `left` ends with the unused ones."""
+class ZooCfg:
+    """A translated zoo.cfg. Each key that is translated is taken out of `unused`."""
 
-    def __init__(self, properties: dict[str, str]) -> None:
-        self.left = properties
+    def __init__(self, text: str, flags: str = "") -> None:
+        """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
+
+        `flags` comes from `java_flags`. As in ZooKeeper, the last flag wins, and the file over it.
+        """
+        self.unused = dict(_DIGEST_FLAG.findall(os.path.expandvars(flags)))
+        self.unused.update(_properties(text))
         self.faults: list[str] = []
+        if "$" in self.unused.get(_DIGEST_ALG, ""):  # a script's own variable
+            unknown = f"{_DIGEST_ALG}={self._take(_DIGEST_ALG)}"
+            self.unused[f"{unknown} (write its value into this file)"] = ""
+        if "dynamicConfigFile" in self.unused:
+            self.unused.update(_properties(read_text(located(self._take("dynamicConfigFile")))))
+            self._take("version")
+        self.settings = self._settings()
+        """The settings as coord's TOML file would hold them."""
+        self._refuse_weaker_security()
+        admin_tls = [key for key in _ADMIN_TLS if self._take(key).lower() not in _OFF]
+        admin, metrics = self._http_addresses(wants_tls=bool(admin_tls))
+        places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
+        self.settings |= {key: place for key, place in places.items() if place}
+        self.admin_closed_by = admin_tls if admin or metrics else []
+        """The keys that keep the file's admin address closed."""
 
-    def take(self, key: str, default: str = "") -> str:
-        return self.left.pop(key, default) or default
+    def _refuse_weaker_security(self) -> None:
+        switched_on = (key for key, value in self.unused.items() if value.lower() not in _OFF)
+        if closing := ", ".join(filter(_SECURITY_KEY.fullmatch, switched_on)):
+            self.faults.append(
+                f"{closing}: coord has its own settings for TLS and SASL, and without"
+                " them would let in clients that this file keeps out. Write a TOML file, with"
+                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
+                " require_auth"
+            )
+        if self._take(_DIGEST_LOGINS, "true").lower() != "true":
+            self.faults.append(
+                f"{_DIGEST_LOGINS}: coord always accepts digest logins, and would let in clients"
+                " that this file keeps out. Remove the digest entries of your ACLs, then this key"
+            )
 
-    def settings(self) -> dict[str, Any]:
-        data_dir = self.take("dataDir")
+    def _take(self, key: str, default: str = "") -> str:
+        return self.unused.pop(key, default) or default
+
+    def _settings(self) -> dict[str, Any]:
+        data_dir = self._take("dataDir")
         if not data_dir:
             self.faults.append("dataDir: is missing")
         members = {kind: self._numbered(kind) for kind in ("server", "group", "weight")}
@@ -136,7 +117,7 @@ class _Properties:
         found: dict[str, Any] = {
             "id": own,
             "data_dir": data_dir,
-            "tick_ms": self.take("tickTime", "3000"),
+            "tick_ms": self._take("tickTime", "3000"),
             "session_min_ms": self._number("minSessionTimeout"),
             "session_max_ms": self._number("maxSessionTimeout"),
             "outstanding_max": self._number("globalOutstandingLimit"),
@@ -148,10 +129,10 @@ class _Properties:
             "four_letter_words": self._words(),
             "audit": self._is_true("audit.enable"),
             "ttl": self._is_true("extendedTypesEnabled"),
-            "super_digest": self.take("DigestAuthenticationProvider.superDigest"),
-            "digest_algorithm": self.take(_DIGEST_ALG),
+            "super_digest": self._take("DigestAuthenticationProvider.superDigest"),
+            "digest_algorithm": self._take(_DIGEST_ALG),
             # Not a ZooKeeper key: it restores access after a forgotten password.
-            "super_users": self.take("super_users").split(),
+            "super_users": self._take("super_users").split(),
         }
         replicas = [self._replica(number, text) for number, text in members["server"].items()]
         # A single replica listens for no peers, so this address is only a name.
@@ -159,15 +140,15 @@ class _Properties:
         voters = [each["id"] for each in replicas if each["role"] == "voter"]
         found["quorums"] = _quorums(members["group"], members["weight"], voters)
         self._set_listening(found, members["server"].get(own, ""))
-        if self.left.get("enforceQuota", "").lower() == "true":
-            self.take("enforceQuota")  # coord always enforces quotas
+        if self.unused.get("enforceQuota", "").lower() == "true":
+            self._take("enforceQuota")  # coord always enforces quotas
         return found
 
     def _is_true(self, key: str) -> bool:
-        return self.take(key).lower() == "true"
+        return self._take(key).lower() == "true"
 
     def _number(self, key: str, default: str = "0") -> int:
-        text = self.take(key, default)
+        text = self._take(key, default)
         if text == "-1":  # ZooKeeper's value for "not set"
             text = default
         try:
@@ -178,7 +159,7 @@ class _Properties:
 
     def _words(self) -> list[str]:
         """Return the allowed words. As in ZooKeeper, `srvr` is always one, for `zkServer.sh`."""
-        named = {word.strip() for word in self.left.pop("4lw.commands.whitelist", "*").split(",")}
+        named = {word.strip() for word in self.unused.pop("4lw.commands.whitelist", "*").split(",")}
         named.add("srvr")
         return [word for word in ("*", *_WORDS) if word in named]
 
@@ -201,8 +182,8 @@ class _Properties:
     def _numbered(self, kind: str) -> dict[int, str]:
         """Return the values of `kind.1`, `kind.2`, …; groups and weights must be numbers."""
         found = {}
-        for key in [key for key in self.left if re.fullmatch(rf"{kind}\.\d+", key)]:
-            value = self.take(key)
+        for key in [key for key in self.unused if re.fullmatch(rf"{kind}\.\d+", key)]:
+            value = self._take(key)
             if kind == "server" or re.fullmatch(r"\d+(\s*:\s*\d+)*", value):
                 found[int(key.partition(".")[2])] = value
             else:
@@ -235,7 +216,7 @@ class _Properties:
         places, _, ports = text.partition(";")
         client, _, secure = ports.partition(";")
         if secure.strip():
-            self.left[f"the secure port of server.{number}"] = secure
+            self.unused[f"the secure port of server.{number}"] = secure
         first, *others = places.split("|")
         found = _SERVER.fullmatch(first.strip())
         last = _SERVER.fullmatch((others or [first])[-1].strip())
@@ -244,7 +225,7 @@ class _Properties:
             self.faults.append(f"server.{number} = {text!r}: write host:port:port:role;port")
             return {"id": number, "peer": "", "client": None, "role": ""}
         if others:
-            self.left[f"server.{number} after the first address"] = ""
+            self.unused[f"server.{number} after the first address"] = ""
         client_host, _, port = client.strip().rpartition(":")
         host = found[1] if client_host.strip("[]") in ("", "0.0.0.0", "::") else client_host
         return {
@@ -257,7 +238,7 @@ class _Properties:
     def _set_listening(self, found: dict[str, Any], own: str) -> None:
         """Set the listening addresses: all of the host's, unless the file names one."""
         host, _, port = own.partition(";")[2].strip().rpartition(":")
-        elsewhere = (self.take("clientPortAddress", ANYWHERE), self.take("clientPort"))
+        elsewhere = (self._take("clientPortAddress", ANYWHERE), self._take("clientPort"))
         host, port = host or elsewhere[0], port or elsewhere[1]
         if not port:
             self.faults.append("clientPort: is missing")
@@ -266,12 +247,12 @@ class _Properties:
             peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])
             found["peer_address"] = f"{ANYWHERE}:{peer.rpartition(':')[2]}"
 
-    def http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
+    def _http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
         """Return the admin address and the metrics address; "" for none."""
         host, port = self._metrics_place()
         metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
-        is_on = self.take("admin.enableServer").lower()
-        admin_host, admin_port = self.take("admin.serverAddress"), self.take("admin.serverPort")
+        is_on = self._take("admin.enableServer").lower()
+        admin_host, admin_port = self._take("admin.serverAddress"), self._take("admin.serverPort")
         if not (is_on or admin_host or admin_port or wants_tls):
             return metrics, ""  # Prometheus keeps its target
         if is_on == "false" or not (is_on or admin_host or admin_port):
@@ -282,12 +263,12 @@ class _Properties:
 
     def _metrics_place(self) -> tuple[str, str]:
         """Return the host and port for metrics without TLS; the port is "" if there are none."""
-        is_prometheus = "Prometheus" in self.left.get("metricsProvider.className", "")
+        is_prometheus = "Prometheus" in self.unused.get("metricsProvider.className", "")
         if is_prometheus:
-            self.take("metricsProvider.className")
-        is_clear = is_prometheus and "metricsProvider.httpsPort" not in self.left
-        port = self.take("metricsProvider.httpPort", METRICS_PORT if is_clear else "")
-        return self.take("metricsProvider.httpHost"), port
+            self._take("metricsProvider.className")
+        is_clear = is_prometheus and "metricsProvider.httpsPort" not in self.unused
+        port = self._take("metricsProvider.httpPort", METRICS_PORT if is_clear else "")
+        return self._take("metricsProvider.httpHost"), port
 
 
 def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int]) -> str:

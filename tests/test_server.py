@@ -1,24 +1,255 @@
-"""A server that is built from its configuration, and does not listen."""
+"""A server in this process: how it starts, is rebuilt after a fault, and ends."""
 
+import os
+import signal
+import socket
+import sys
+import threading
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
+
+import attrs
 import pytest
+import trio
 
-from coord.server import Server
+from coord import server
+from coord.config import structure
+from coord.replica.divergence import StateDiffersError
+from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
+from coord.replica.origin import OvertakenError
+from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
+from coord.state.genesis import NewerReleaseError
 from coord.status.four_letter_words import refusal
+from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DiskFull
 from coord.storage.storage import Storage
 from coord.tasks.service_manager import ServiceManager
+from tests.ensemble.processes import reserve_ports
 from tests.storage.test_backups import config
+
+WRONG_TREES = [DamagedTree("a page is damaged"), StateDiffersError("the digests differ")]
+
+
+def loopback(tmp_path, count=1, **more):
+    """The file of replica 1 among `count`. The others never start."""
+    places = (f"127.0.0.1:{port}" for port in reserve_ports(2 * count))
+    replicas = [{"id": n + 1, "peer": next(places), "client": next(places)} for n in range(count)]
+    return structure({"id": 1, "data_dir": str(tmp_path / "data"), "replicas": replicas, **more})
+
+
+class ScriptedStarts:
+    """Raises the next of `faults` after each start, and sends SIGTERM when none is left."""
+
+    def __init__(self):
+        self.signal, self.signals = trio.open_memory_channel(1)
+        self.faults = []
+        self.servers = []
+        self.suspects_log = []
+
+    def started(self, started):
+        self.servers.append(started)
+        if self.faults:
+            raise self.faults.pop(0)
+        self.signal.send_nowait(signal.SIGTERM)
+
+    async def run(self, file, *faults, join=None):
+        self.faults = list(faults)
+        await server.run(file, join)
+
+    @property
+    def lacked_tree(self):
+        return [each._storage.lacks_tree for each in self.servers]
+
+
+@pytest.fixture
+def starts(monkeypatch):
+    """Leaves the signals, the limits and the garbage collector of this process alone."""
+    script, open_storage = ScriptedStarts(), Storage.open
+
+    def opened(*arguments, **options):
+        script.suspects_log.append(options.get("suspects_log"))
+        return open_storage(*arguments, **options)
+
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(script.signals))
+    monkeypatch.setattr(server, "take_descriptors", lambda: None)
+    monkeypatch.setattr(server, "gc", SimpleNamespace(unfreeze=lambda: None))
+    monkeypatch.setattr(server, "Storage", SimpleNamespace(open=opened))
+    monkeypatch.setattr(Server, "_started", lambda self: script.started(self))
+    return script
+
+
+def assert_released(file):
+    """The folder and the ports are free, and no disk thread is left."""
+    Storage.open(file.data_dir, file.id, may_lack_tree=True).close()
+    for place in file.places.values():
+        socket.create_server((place.host, place.port)).close()
+    assert not [each for each in threading.enumerate() if each.name.endswith(" writer")]
+
+
+async def test_a_signal_ends_a_replica_and_releases_all_that_it_held(starts, tmp_path, caplog):
+    admin, metrics = (f"127.0.0.1:{port}" for port in reserve_ports(2))
+    file = loopback(tmp_path, 3, admin_address=admin, metrics_address=metrics)
+    caplog.set_level("INFO")
+    await starts.run(file)
+    assert (starts.suspects_log, caplog.messages[-1]) == ([False], "ending: SIGTERM")
+    assert_released(file)
+
+
+@pytest.mark.parametrize("fault", WRONG_TREES)
+async def test_a_wrong_tree_is_given_up_where_others_can_send_one(starts, tmp_path, fault):
+    await starts.run(loopback(tmp_path, 3), fault)
+    assert (starts.lacked_tree, starts.suspects_log) == ([False, True], [False, True])
+
+
+@pytest.mark.parametrize("fault", WRONG_TREES)
+async def test_a_single_voter_stops_at_a_wrong_tree_and_keeps_it(starts, tmp_path, fault):
+    file = loopback(tmp_path)
+    with pytest.raises(StopError, match=str(fault)):
+        await starts.run(file, fault)
+    await starts.run(file)
+    assert starts.lacked_tree == [False, False]
+
+
+@pytest.mark.parametrize("count", [1, 3])
+async def test_a_tree_that_is_damaged_at_the_start_is_treated_alike(
+    starts, tmp_path, monkeypatch, count
+):
+    def damaged_once(*_arguments):
+        monkeypatch.setattr(server, "Replica", replica)
+        raise DamagedTree("the root is damaged")
+
+    file, replica = loopback(tmp_path, count), server.Replica
+    monkeypatch.setattr(server, "Replica", damaged_once)
+    with pytest.raises(StopError, match="the root") if count == 1 else nullcontext():
+        await starts.run(file)
+    assert starts.lacked_tree == [True] * (count > 1)
+    assert_released(file)
+
+
+@pytest.mark.parametrize("count", [1, 3])
+async def test_a_damaged_entry_has_the_whole_log_checked_and_the_tree_kept(starts, tmp_path, count):
+    await starts.run(loopback(tmp_path, count), DamagedEntry(1))
+    assert (starts.lacked_tree, starts.suspects_log) == ([False, False], [False, True])
+
+
+@pytest.mark.parametrize("count", [1, 3])
+async def test_an_overtaken_replica_begins_far_beyond_the_other(starts, tmp_path, caplog, count):
+    newest = 1 << 60
+    await starts.run(loopback(tmp_path, count), OvertakenError(1, newest, 1))
+    assert starts.servers[1]._storage.log.start > newest + STARTS_SKIPPED
+    assert starts.lacked_tree == [False, False]
+    assert "it begins anew with a later one" in caplog.text
+
+
+async def test_the_number_of_rebuilds_is_limited(starts, tmp_path):
+    file, faults = loopback(tmp_path, 3), [DamagedEntry(n) for n in range(RELOADS_MAX + 1)]
+    await starts.run(file, *faults[:-1])
+    with pytest.raises(StopError, match=f"entry {RELOADS_MAX} of the log"):
+        await starts.run(file, *faults)
+    assert len(starts.servers) == 2 * (RELOADS_MAX + 1)
 
 
 @pytest.mark.parametrize(
-    ("listed", "refused"), [(["ruok"], {"envi"}), (["envi"], {"ruok"}), (["*"], set())]
+    ("fault", "text"),
+    [
+        (DiskFull("no room"), "^no room$"),
+        (DamagedLog("a bad page"), "^a bad page. This counts as a lost disk: if other replicas"),
+        (ForeignEnsembleError("foreign"), "^foreign$"),
+        (OutdatedFolderError("outdated"), "^outdated$"),
+        (NewerReleaseError("newer"), "^newer$"),
+    ],
 )
-async def test_tell_and_isro_are_answered_whichever_words_are_listed(tmp_path, listed, refused):
-    settings = config(tmp_path, four_letter_words=listed)
-    storage = Storage.open(settings.data_dir, settings.id)
-    server = Server(settings, storage, ServiceManager({}))
-    try:
-        words = ("tell", "isro", "ruok", "envi")
-        assert {word for word in words if server.answer_command(word) == refusal(word)} == refused
-    finally:
-        server._stop()
-        storage.close()
+async def test_what_no_rebuild_repairs_stops_the_replica(starts, tmp_path, fault, text):
+    file = loopback(tmp_path, 3)
+    with pytest.raises(StopError, match=text):
+        await starts.run(file, fault)
+    assert_released(file)
+    await starts.run(file)
+    assert starts.lacked_tree == [False, False]
+
+
+async def test_a_removed_replica_ends_with_a_warning_and_no_error(starts, tmp_path, caplog):
+    await starts.run(loopback(tmp_path, 3), RemovedError(1))
+    assert (len(starts.servers), caplog.messages[-1]) == (1, str(RemovedError(1)))
+
+
+@pytest.mark.parametrize("key", ["client", "peer", "admin_address", "metrics_address"])
+async def test_a_port_that_is_taken_is_named_by_its_key(starts, tmp_path, key):
+    admin, metrics = (f"127.0.0.1:{port}" for port in reserve_ports(2))
+    file = loopback(tmp_path, 3, admin_address=admin, metrics_address=metrics)
+    taken = socket.create_server(("127.0.0.1", file.places[key].port))
+    with taken, pytest.raises(StartError, match=f"^{key}: cannot listen on"):
+        await starts.run(file)
+    assert_released(file)
+
+
+@pytest.mark.parametrize("key", ["admin_address", "metrics_address"])
+async def test_an_address_whose_library_is_missing_says_so(starts, tmp_path, monkeypatch, key):
+    for name in ("admin", "console_site"):
+        monkeypatch.setitem(sys.modules, f"coord.tasks.{name}", None)
+    with pytest.raises(StartError, match=f"^{key} needs what is not installed: "):
+        await starts.run(loopback(tmp_path, **{key: f"127.0.0.1:{reserve_ports(1)[0]}"}))
+
+
+async def test_a_joining_replica_takes_the_members_that_it_is_told(starts, tmp_path):
+    told = attrs.evolve(loopback(tmp_path, 3), join="127.0.0.1:1")
+
+    async def join(_file):
+        return told
+
+    await starts.run(attrs.evolve(told, replicas=told.replicas[:1]), join=join)
+    assert starts.servers[0].config is told
+
+
+async def test_a_signal_ends_the_wait_for_an_ensemble_to_join(starts, tmp_path):
+    async def join(_file):
+        starts.signal.send_nowait(signal.SIGTERM)
+        await trio.sleep_forever()
+
+    file = attrs.evolve(loopback(tmp_path), join="127.0.0.1:1")
+    await starts.run(file, join=join)
+    assert starts.servers == []
+    assert_released(file)
+
+
+@pytest.fixture
+def built(tmp_path, request):
+    """A server that does not listen."""
+    file = config(tmp_path, **getattr(request, "param", {}))
+    with closing(Storage.open(file.data_dir, file.id)) as storage:
+        made = Server(file, storage, ServiceManager({}))
+        yield made
+        made._stop()
+
+
+@pytest.mark.parametrize(
+    ("built", "refused"),
+    [
+        ({"four_letter_words": listed}, refused)
+        for listed, refused in ((["ruok"], {"envi"}), (["envi"], {"ruok"}), (["*"], set()))
+    ],
+    indirect=["built"],
+)
+def test_tell_and_isro_are_answered_whichever_words_are_listed(built, refused):
+    words = ("tell", "isro", "ruok", "envi")
+    assert {word for word in words if built.answer_command(word) == refusal(word)} == refused
+
+
+def test_what_only_the_server_knows_is_in_its_answers(built):
+    built.backups.followed_until_s, built.backups.rehearsed_s = 11, 22
+    built._monitoring.reporter._disk.is_there = True
+    assert {"zk_coord_disk_hangs\t1", "zk_coord_files_gone\t0"} <= told(built, "tell")
+    built._monitoring.open_files.warning = "files are gone"
+    assert {
+        "zk_coord_backup_until_seconds\t11",
+        "zk_coord_backup_rehearsed_seconds\t22",
+        "zk_coord_files_gone\t1",
+        "zk_coord_warnings\t2",
+        "zk_coord_warning_1\tfiles are gone",
+    } <= told(built, "tell")
+    assert f"process.pid={os.getpid()}" in told(built, "envi")
+    assert "serverId=1" in told(built, "conf")
+
+
+def told(built, word):
+    return set(built.answer_command(word).decode().splitlines())

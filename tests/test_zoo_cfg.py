@@ -215,5 +215,5 @@ def test_a_file_of_coord_with_a_key_of_zookeeper_is_one_of_coord(tmp_path):
 
 def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_continued():
     servers = "".join(f"server.{n}=h{n}:1:2\nweight.{n}=2\n" for n in (1, 2))
-    settings = ZooCfg.of(f"# C:\\zk\\\ndataDir=/nowhere\n{servers}").settings
+    settings = ZooCfg(f"# C:\\zk\\\ndataDir=/nowhere\n{servers}").settings
     assert (settings["data_dir"], settings["quorums"]) == ("/nowhere", "weighted 1=2 2=2 L=3 R=3")

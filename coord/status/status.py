@@ -40,7 +40,6 @@ class Status:
         node, clients, machine = replica.node, replica.clients, replica.machine
         self.replica = replica
         self.server = server or ServerFacts()
-        self._machine = machine
         self.replica_id = replica.id
         self.mode = _mode(replica)
         self.serving = replica.serves
@@ -76,8 +75,9 @@ class Status:
 
     def sessions(self) -> Iterator[tuple[int, int]]:
         """Yield each session's id and timeout in ms, unless it ends during the listing."""
-        for session in tuple(self._machine.sessions()):
-            if (known := self._machine.session(session)) is not None:
+        machine = self.replica.machine
+        for session in tuple(machine.sessions()):
+            if (known := machine.session(session)) is not None:
                 yield session, known.timeout_ms
 
     def watched(self) -> Listing:

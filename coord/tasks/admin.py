@@ -16,9 +16,11 @@ import attrs
 import h11
 import trio
 
+from coord.status import admin_pages
 from coord.status.admin_pages import AdminRequest, Page
+from coord.status.status import Status
 from coord.tasks.faults import FAILED_ANSWER, Containment
-from coord.wire.address import Address
+from coord.tasks.sockets import caller_text
 
 CONNECTIONS_MAX: Final = 32
 """A further connection replaces the one that has been idle longest. Otherwise idle or slow clients
@@ -51,6 +53,13 @@ async def in_turns(steps: Generator[None, None, T]) -> T:
                 next(steps)
             except StopIteration as end:
                 return cast("T", end.value)
+
+
+def only_metrics(status: Callable[[], Status], request: AdminRequest) -> Page:
+    """Answer a request to the metrics address."""
+    if request.path == "/metrics":
+        return admin_pages.page(request.path, status())
+    return Page(404, "text/plain", b"only /metrics is here\n")
 
 
 class Admin:
@@ -164,12 +173,9 @@ class Admin:
         if protocol.their_state is not h11.DONE:
             headers.append(("Connection", "close"))
         reason = HTTPStatus(page.status).phrase
-        parts: list[h11.Event] = [
-            h11.Response(status_code=page.status, headers=headers, reason=reason)
-        ]
-        if with_body:
-            parts.append(h11.Data(data=page.body))
-        parts.append(h11.EndOfMessage())
+        head = h11.Response(status_code=page.status, headers=headers, reason=reason)
+        body = [h11.Data(data=page.body)] if with_body else []
+        parts: list[h11.Event] = [head, *body, h11.EndOfMessage()]
         await stream.send_all(b"".join([protocol.send(part) or b"" for part in parts]))
 
 
@@ -177,8 +183,7 @@ def _asked(request: h11.Request, body: bytes, stream: trio.SocketStream) -> Admi
     path, _, query = _ORIGIN.sub("", request.target.decode("latin-1")).partition("?")
     headers, peer = dict(reversed(request.headers)), ""
     with suppress(OSError):  # the client has gone
-        host, port = stream.socket.getpeername()[:2]
-        peer = str(Address(host.removeprefix("::ffff:"), port))
+        peer = caller_text(stream.socket.getpeername())
     return AdminRequest(
         path or "/",
         query,

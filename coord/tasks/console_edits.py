@@ -1,11 +1,17 @@
-"""Carries out what editors post: previews, saves, deletes, history. See `coord.console.editing`."""
+"""Carries out what editors post: previews, saves, deletes, history. See `coord.console.editing`.
+
+A write goes through a short client session at this replica, over a pair of sockets. So it passes
+the same checks and the same audit log as any client's write.
+"""
 
 import json
 import os
+import socket
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from subprocess import CalledProcessError
 from typing import Any, Final
@@ -22,13 +28,22 @@ from coord.state import record as znode
 from coord.state.paths import is_path
 from coord.state.permissions import AclList
 from coord.status.admin_pages import AdminRequest, Page
-from coord.tasks.console_session import Admit, ConsoleSession, console_session
 from coord.wire import errors
+from coord.wire.connection import PASSWORD_BYTES, ClientConnection, ClientEvent, Reply
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import OpCode
-from coord.wire.records import StatRecord
-from coord.wire.requests import CreateRequest, DeleteRequest, ErrorReply, SetDataRequest
+from coord.wire.numbers import OpCode, Xid
+from coord.wire.records import ConnectRequest, StatRecord
+from coord.wire.requests import (
+    AuthRequest,
+    CreateRequest,
+    DeleteRequest,
+    ErrorReply,
+    SetDataRequest,
+    SyncRequest,
+)
 
+SESSION_TIMEOUT_MS: Final = 10_000
+CLOSE_WITHIN_S: Final = 1.0
 WRITE_WITHIN_S: Final = 10.0
 JOB_WITHIN_S: Final = 50.0
 """A job and a write together fit into the 60 s that the admin address gives a request."""
@@ -40,6 +55,9 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.NoAuth.code: (403, "an ACL does not let this user change {}; nothing was written"),
     errors.QuotaExceeded.code: (507, "a quota or a full disk leaves no room for {}"),
 }
+
+Admit = Callable[[socket.socket, str], object]
+"""Gives the replica a client's socket, with the client's address."""
 
 
 @attrs.frozen
@@ -65,6 +83,61 @@ class PostedEdit:
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             pass
         raise NotShownError(400, 'write the body as {"path": "/a", "seen": "…", "data": "base64"}')
+
+
+class ConsoleSession:
+    """Sends one request at a time."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream = stream
+        self._protocol = ClientConnection()
+        self._events: deque[ClientEvent] = deque()
+
+    async def begin(self, credential: bytes) -> None:
+        """Log in, and wait until the replica has applied all that was committed before."""
+        greeting = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(PASSWORD_BYTES))
+        await self._exchange(self._protocol.connect_frame(greeting))
+        await self.call(OpCode.AUTH, AuthRequest(0, "digest", credential), Xid.AUTH)
+        await self.call(OpCode.SYNC, SyncRequest("/"))
+
+    async def call(self, opcode: OpCode, request: object = None, xid: int = 1) -> bytes:
+        """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
+        reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
+        assert isinstance(reply, Reply), "the session sets no watch"
+        if reply.error:
+            raise errors.error_for(reply.error)
+        return reply.body
+
+    async def _exchange(self, frame: bytes) -> ClientEvent:
+        await self._stream.send_all(frame)
+        while not self._events:
+            data = await self._stream.receive_some()
+            if not data:
+                raise trio.BrokenResourceError
+            self._events += self._protocol.receive(bytes(data))
+        return self._events.popleft()
+
+
+@asynccontextmanager
+async def console_session(
+    admit: Admit, browser: str, credential: bytes
+) -> AsyncIterator[ConsoleSession]:
+    """Open a session for a user at the address `browser`.
+
+    The replica sees the address `console@HOST:PORT`. It names the browser in the audit log, and
+    matches no ACL of the scheme `ip`: behind a proxy or a tunnel it would be the wrong one.
+    """
+    ours, theirs = socket.socketpair()
+    theirs.setblocking(False)  # noqa: FBT003
+    admit(theirs, f"console@{browser}")
+    async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as stream:
+        session = ConsoleSession(stream)
+        await session.begin(credential)
+        try:
+            yield session
+        finally:
+            with trio.move_on_after(CLOSE_WITHIN_S), suppress(trio.BrokenResourceError):
+                await session.call(OpCode.CLOSE_SESSION)
 
 
 class ConsoleEdits:

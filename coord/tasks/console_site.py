@@ -1,16 +1,25 @@
 """Puts together what answers at the admin address: the console, and the pages for monitoring."""
 
+import random
 import socket
-from collections.abc import Callable
+from contextlib import suppress
+from functools import cache, partial
+from pathlib import Path
 
 from coord.config import Config
 from coord.console.editing import EditingRules
-from coord.console.pages import ROOT, Console
-from coord.status.admin_pages import AdminRequest, Page
-from coord.tasks.admin import in_turns
+from coord.console.pages import FILES, ROOT, Console
+from coord.replica.driver import Driver
+from coord.status.admin_pages import AdminRequest, Page, page
+from coord.tasks.admin import Admin, in_turns
+from coord.tasks.chores import Chore
+from coord.tasks.client_connections import ClientSocket
 from coord.tasks.console_edits import ConsoleEdits
-from coord.tasks.console_session import Admit
+from coord.tasks.listeners import Listeners
+from coord.tasks.monitoring import Monitoring
 from coord.tasks.neighbours import Neighbours
+from coord.tasks.poller import Poller
+from coord.tasks.sockets import listen
 
 
 def editing_rules(config: Config) -> EditingRules:
@@ -26,29 +35,60 @@ def editing_rules(config: Config) -> EditingRules:
 
 
 class AdminSite:
-    """Routes the requests to one replica's admin address."""
+    """Routes each request to the console's edits, the console's pages, or those for monitoring."""
 
     def __init__(
         self,
         config: Config,
-        console: Console,
-        neighbours: Neighbours,
-        admit: Admit,
-        other_page: Callable[[AdminRequest], Page],
+        monitoring: Monitoring,
+        poller: Poller,
+        listeners: Listeners,
+        driver: Driver,
     ) -> None:
-        self._console, self._other_page = console, other_page
-        self._edits = ConsoleEdits(console, admit, config.console_history)
-        self._preparations = {
-            f"{ROOT}/ensemble": neighbours.ask_for_rows,
-            f"{ROOT}/locks": neighbours.ask_for_clients,
-            f"{ROOT}/sessions": neighbours.ask_for_clients,
-        }
+        """Listen at the admin address; raises ListenError."""
+        assert config.admin_address is not None
+        sockets, replica = listen("admin_address", config.admin_address), monitoring.replica
+        takes_posts = bool(config.console_editors)
+        self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
+        self._monitoring = monitoring
+        self._neighbours = Neighbours(replica, listeners.client_context)
+        self._console = Console(
+            replica,
+            monitoring.status,
+            self._neighbours.answers,
+            _console_file,
+            lambda seed: random.Random(seed).randint,
+            clocks=driver,
+            rules=editing_rules(config),
+            events=monitoring.reporter.events,
+        )
+        admit = partial(ClientSocket, poller, replica.clients)
+        self._edits = ConsoleEdits(self._console, admit, config.console_history)
+        self.chores: list[Chore] = [partial(self._contained, each) for each in self._console.chores]
+        with suppress(OSError):  # read now, because an upgrade may replace the files
+            for name, _type in FILES.values():
+                _console_file(name)
 
-    async def answer(self, request: AdminRequest) -> Page:
-        """Return the page for a request."""
+    async def _answer(self, request: AdminRequest) -> Page:
         if request.body is not None:
             return await self._edits.post(request)
-        if prepare := self._preparations.get(request.path):
-            await prepare()
-        found = self._console.page(request) or self._other_page(request)
-        return found if isinstance(found, Page) else await in_turns(found)
+        if request.path == f"{ROOT}/ensemble":
+            await self._neighbours.ask_for_rows()
+        elif request.path in (f"{ROOT}/locks", f"{ROOT}/sessions"):
+            await self._neighbours.ask_for_clients()
+        if found := self._console.page(request):
+            return found if isinstance(found, Page) else await in_turns(found)
+        if not request.is_probe:
+            self._monitoring.replica.reset_counts(request.path.removeprefix("/commands/"))
+        return page(request.path, self._monitoring.status())
+
+    def _contained(self, chore: Chore) -> float:
+        """Do a chore whose failure must not end the replica."""
+        with self._monitoring.containment:
+            return chore()
+        return 1.0
+
+
+@cache
+def _console_file(name: str) -> bytes:
+    return (Path(__file__).parent.with_name("console") / name).read_bytes()

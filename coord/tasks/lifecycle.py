@@ -1,7 +1,12 @@
 """A replica's start and end. A signal cuts their waits short."""
 
+import gc
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from importlib import import_module
+from types import FunctionType
 from typing import Final, TypeVar
 
 import attrs
@@ -11,7 +16,9 @@ from coord import frozen, jute, names
 from coord.config import Config
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
+from coord.storage.file_systems import doubts
 from coord.tasks.address_file import stored_addresses
+from coord.tasks.monitoring import NOT_COMPILED
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import await_places
 from coord.tasks.tls import await_certificate
@@ -21,6 +28,40 @@ HAND_OVER_S: Final = 2.0
 POLL_S: Final = 0.01
 WARM_UP_AFTER_S: Final = 0.05
 """The first clients are served before that."""
+GARBAGE_OBJECTS: Final = 50_000
+"""The garbage collector's first threshold. It is high because little here is cyclic."""
+LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
+"""Python imports these at their first use, when an upgrade may have replaced their files."""
+
+
+def log_start(
+    config: Config, tell: Callable[[Line], None], warn: Callable[[str], None], *, began_empty: bool
+) -> None:
+    """Log where the replica serves, and what is doubtful about its build or its file system."""
+    clients = " and ".join(str(each) for each in (config.listen, config.tls_client_address) if each)
+    where = f"clients at {clients}, data in {config.data_dir}"
+    if began_empty:  # this reveals a wrong path or a missing volume
+        where += ", an empty folder"
+    build = "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
+    tell(Line(Level.INFO, f"started, {where} ({build})"))
+    if NOT_COMPILED:
+        warn(
+            f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to twice"
+            " the processor time: install a C compiler and Python's headers (on Debian: gcc"
+            " libc6-dev python3-dev), then coord again"
+        )
+    for doubt in doubts(config.data_dir, os.environ):
+        warn(doubt)
+
+
+def finish_loading() -> None:
+    """Import LATE_IMPORTS, then hide all objects from the collector: they live until the end."""
+    with suppress(ImportError, OSError):  # the answer that needs the module will report this
+        for name in LATE_IMPORTS:
+            import_module(name)
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
 
 
 async def warm_up() -> None:

@@ -1,6 +1,7 @@
 """Reports a running replica's condition to its log and its service manager."""
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -27,7 +28,7 @@ KEPT: Final = "the previous certificates stay in use: "
 DRIFT_MS: Final = 5000
 """The file is compared after this long of serving. Moved replicas have announced themselves by
 then."""
-
+EVENTS_KEPT: Final = 100
 LASTING_S: Final = 10.0
 CLOCKS_APART_MS: Final = 5000
 """Hosts normally keep their clocks within a second of each other."""
@@ -116,10 +117,12 @@ class Reporter:
         )
         self._config = config
         self._service_manager = service_manager
-        self._tell = tell
+        self._log = tell
+        self.events: deque[tuple[int, Line]] = deque(maxlen=EVENTS_KEPT)
+        """The newest lines and their Unix times in ms, for the console."""
         self._event_log = EventLog(replica)
         self._is_over = False
-        self._complaints = Complaints(lambda text: tell(Line(Level.WARNING, text)))
+        self._complaints = Complaints(lambda text: self._tell(Line(Level.WARNING, text)))
         self._file = FileComparison(config, replica)
         self._certificate_warning = ""
 
@@ -133,6 +136,14 @@ class Reporter:
     def disk_hangs(self) -> bool:
         """Whether a log write has hung for LASTING_S."""
         return self._disk.is_there
+
+    def remember(self, line: Line) -> None:
+        """Add a line to `events`."""
+        self.events.append((time.time_ns() // 1_000_000, line))
+
+    def _tell(self, line: Line) -> None:
+        self.remember(line)
+        self._log(line)
 
     def look(self) -> None:
         """Log what has changed since the last look."""

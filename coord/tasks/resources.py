@@ -5,15 +5,15 @@ import ctypes
 import mmap
 import os
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
+from time import monotonic, time
 from typing import Final
 
 from coord import unix
 from coord.replica.disk_reserve import DiskReserve, Space
 from coord.replica.measurements import DiskUse, ProcessStats
 from coord.storage.environment import LOG, volume_bytes
+from coord.storage.storage import Storage
 
 DISK_EVERY_S: Final = 0.05
 """A disk takes a few hundred megabytes a second at most, and the reserve is larger than that."""
@@ -22,46 +22,26 @@ ROOMY_BYTES: Final = 8 << 30
 
 
 class DiskSpace:
-    """A chore that reports the free space of the data and log volumes to `DiskReserve`.
+    """A chore that reports the free space of the data and log volumes to `DiskReserve`."""
 
-    `tree_bytes` returns the last two fields of a `Space`. `file_space` returns the machine's limit
-    on the tree's file, and what is left of it. `log_bytes` returns the log's reusable bytes.
-    """
-
-    def __init__(
-        self,
-        path: Path,
-        tree_bytes: Callable[[], tuple[int, int]],
-        file_space: Callable[[], tuple[int, int]],
-        log_bytes: Callable[[], int],
-        room: DiskReserve,
-    ) -> None:
-        self._path = path
-        self._has_log_volume = _has_own_volume(path / LOG)
-        self._tree_bytes = tree_bytes
-        self._file_space = file_space
-        self._log_bytes = log_bytes
+    def __init__(self, storage: Storage, room: DiskReserve) -> None:
+        self._storage = storage
+        self._has_log_volume = _has_own_volume(storage.folder.path / LOG)
         self._room = room
 
     def look(self) -> float:
-        """Measure the volumes."""
+        """Measure the volumes. Return the pause until the next look: short if one may fill soon."""
+        storage, tree = self._storage, self._storage.tree
         with contextlib.suppress(OSError):  # the previous figures stay
-            total_bytes, free_bytes = volume_bytes(self._path)
-            file_bytes_max, file_bytes_left = self._file_space()
-            total_bytes = min(total_bytes, file_bytes_max)
-            free_bytes = min(free_bytes, file_bytes_left)
-            self._room.looked(Space(total_bytes, free_bytes, *self._tree_bytes()))
+            # `ulimit -v` may limit the tree's file more than its volume does.
+            total, free = map(min, volume_bytes(storage.folder.path), storage.map_space())
+            self._room.looked(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
         if self._has_log_volume:
             with contextlib.suppress(OSError):
-                log_bytes = volume_bytes(self._path / LOG)
-                self._room.looked_at_log(Space(*log_bytes, self._log_bytes(), 0))
-        spaces = [volume.space for volume in self._room.volumes if volume.space is not None]
-        return min(map(next_look_s, spaces), default=DISK_EVERY_S)
-
-
-def next_look_s(space: Space) -> float:
-    """Return the pause until the next look, which is short if the disk may fill soon."""
-    return ROOMY_EVERY_S if space.free_bytes > ROOMY_BYTES else DISK_EVERY_S
+                total, free = volume_bytes(storage.folder.path / LOG)
+                self._room.looked_at_log(Space(total, free, storage.log.reusable_bytes, 0))
+        left = [each.space.free_bytes for each in self._room.volumes if each.space is not None]
+        return ROOMY_EVERY_S if min(left, default=0) > ROOMY_BYTES else DISK_EVERY_S
 
 
 def _has_own_volume(folder: Path) -> bool:
@@ -102,15 +82,7 @@ class MemoryTrimmer:
     megabytes of replies. `malloc_trim` returns all free pages. Other allocators need no help.
     """
 
-    def __init__(
-        self,
-        measure: Callable[[], int] = own_bytes,
-        give_back: Callable[[], None] = trim,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._measure = measure
-        self._give_back = give_back
-        self._clock = clock
+    def __init__(self) -> None:
         self._least_bytes = sys.maxsize
         self._rests_until = 0.0
         self.look()
@@ -118,14 +90,14 @@ class MemoryTrimmer:
     def look(self) -> float:
         """Trim the heap if it has grown enough."""
         try:
-            taken = self._measure()
+            taken = own_bytes()
         except OSError:  # no /proc, or no descriptor is left
             return MEMORY_EVERY_S
         self._least_bytes = min(self._least_bytes, taken)
-        begun = self._clock()
+        begun = monotonic()
         if taken > self._least_bytes + WORTH_BYTES and begun >= self._rests_until:
-            self._give_back()
-            ended = self._clock()
+            trim()
+            ended = monotonic()
             self._rests_until = ended + (ended - begun) / SHARE
         return MEMORY_EVERY_S
 
@@ -151,7 +123,7 @@ def client_descriptors() -> int:
     return sys.maxsize if soft < 0 else soft - min(OWN_DESCRIPTORS, soft // 4)
 
 
-STARTED_S = time.time()
+STARTED_S = time()
 """This module is imported while a replica starts."""
 
 

@@ -89,6 +89,19 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
     return listeners
 
 
+def caller_text(address: tuple[Any, ...]) -> str:
+    """Return the `host:port` of an accepted socket's address."""
+    host, port = address[:2]
+    if host.startswith("::ffff:") and "." in host:
+        host = host[7:]  # an IPv4 caller at a dual-stack listener
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def host_of(caller: str) -> str:
+    """Drop a caller's port, which differs for each connection."""
+    return caller.rpartition(":")[0]
+
+
 async def await_places(places: Mapping[str, Address], warn: Callable[[str], None]) -> None:
     """Wait until this host has all these addresses (rule 3). Each fault is logged once."""
     for key, place in places.items():

@@ -20,8 +20,10 @@ from coord.replica.links import Link, Links
 from coord.replica.memory import LongRequests
 from coord.replica.messages import VERSION, Hello, decode, encode
 from coord.storage.errors import DamagedTree
+from coord.tasks import mesh
 from coord.tasks.client_connections import ClientSocket
-from coord.tasks.listeners import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS, Listeners
+from coord.tasks.listeners import Listeners
+from coord.tasks.mesh import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS
 from coord.tasks.peer_links import FRAME_BYTES_MAX, HELLO_BYTES_MAX, LENGTH, NO_FRAME
 from coord.tasks.poller import Poller
 from coord.tasks.tls import Handshakes, TlsSocket
@@ -95,7 +97,9 @@ async def opened(own, folder, silence_min_ms=2 * ELECTION_MS, ports=(), **more):
     replica = Linked(Links(node, warnings.append), node)
     try:
         async with trio.open_nursery() as nursery:
-            listeners = Listeners(config, poller, replica, warnings.append, nursery, silence_min_ms)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(mesh, "SILENCE_MIN_MS", silence_min_ms)
+                listeners = Listeners(config, poller, replica, warnings.append, nursery)
             yield Opened(poller, replica, listeners, config, warnings)
             nursery.cancel_scope.cancel()
     finally:
@@ -367,11 +371,11 @@ async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(t
     async with opened(2, tmp_path) as served:
         node, listeners, mute = served.replica.node, served.listeners, served.replica.links.mute
         for _ in range(2):
-            task = listeners._dialing[1]
+            task = listeners._mesh._dialing[1]
             mute.add(1)
             node.others = ()
             listeners.follow_members()
-            assert (task.cancel_called, listeners._dialing, mute) == (True, {}, set())
+            assert (task.cancel_called, listeners._mesh._dialing, mute) == (True, {}, set())
             node.others = (1,)
             listeners.follow_members()
 

@@ -1,8 +1,9 @@
 """What is asked of the system: room on the disk, and memory that it gets back."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
-from coord.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.replica.disk_reserve import MIB, DiskReserve
 from coord.storage.storage import Storage
 from coord.tasks import resources
 from coord.tasks.resources import WORTH_BYTES, DiskSpace, MemoryTrimmer, disk_use, own_bytes, trim
@@ -10,9 +11,16 @@ from coord.tasks.resources import WORTH_BYTES, DiskSpace, MemoryTrimmer, disk_us
 TIB = 1 << 40
 
 
+def stored(path, file_space):
+    """A storage that has only its figures."""
+    tree = SimpleNamespace(file=SimpleNamespace(reusable_bytes=7), unflushed_bytes=5)
+    folder, log = SimpleNamespace(path=path), SimpleNamespace(reusable_bytes=3 * MIB)
+    return SimpleNamespace(folder=folder, tree=tree, log=log, map_space=lambda: file_space)
+
+
 def look(path, file_space=(TIB, TIB), room=None) -> DiskReserve:
     room = room or DiskReserve()
-    DiskSpace(path, lambda: (7, 5), lambda: file_space, lambda: 3 * MIB, room).look()
+    DiskSpace(stored(path, file_space), room).look()
     return room
 
 
@@ -52,10 +60,16 @@ def test_a_log_to_which_a_link_leads_takes_as_much_as_before(tmp_path):
     assert disk_use(log.parent) == before
 
 
-def test_a_disk_with_little_room_is_looked_at_more_often(tmp_path):
-    space = DiskSpace(tmp_path, lambda: (0, 0), lambda: (TIB, 1 << 30), lambda: 0, DiskReserve())
-    assert space.look() == resources.DISK_EVERY_S
-    assert resources.next_look_s(Space(TIB, TIB // 2, 0, 0)) > resources.DISK_EVERY_S
+def test_a_disk_with_little_room_is_looked_at_more_often(tmp_path, monkeypatch):
+    free = {tmp_path: TIB, tmp_path / "log": TIB}
+    monkeypatch.setattr(resources, "volume_bytes", lambda path: (TIB, free[path]))
+    (tmp_path / "log").symlink_to("/proc")
+    space = DiskSpace(stored(tmp_path, (TIB, TIB)), DiskReserve())
+    for volume in free:
+        assert space.look() == resources.ROOMY_EVERY_S
+        free[volume] = resources.ROOMY_BYTES
+        assert space.look() == resources.DISK_EVERY_S
+        free[volume] += 1
 
 
 def test_a_file_that_cannot_grow_is_as_a_full_disk(tmp_path):
@@ -69,9 +83,10 @@ PIECE_BYTES = 100_000
 PIECES = 400
 
 
-def test_what_is_free_below_something_in_use_is_given_back():
+def test_what_is_free_below_something_in_use_is_given_back(monkeypatch):
+    monkeypatch.setattr(resources, "monotonic", lambda: 0.0)
     trim()  # what other tests have left would be used first
-    memory = MemoryTrimmer(clock=lambda: 0.0)
+    memory = MemoryTrimmer()
     before = own_bytes()
     pieces, kept = [], []
     for _ in range(PIECES):
@@ -98,9 +113,12 @@ class GrowingProcess:
         self.now += 0.01
 
 
-def test_only_memory_that_has_grown_is_looked_at_and_takes_a_small_share_of_the_time():
+def test_only_memory_that_has_grown_is_looked_at_and_takes_a_small_share_of_the_time(monkeypatch):
     process = GrowingProcess()
-    memory = MemoryTrimmer(lambda: process.taken, process.give_back, lambda: process.now)
+    monkeypatch.setattr(resources, "own_bytes", lambda: process.taken)
+    monkeypatch.setattr(resources, "trim", process.give_back)
+    monkeypatch.setattr(resources, "monotonic", lambda: process.now)
+    memory = MemoryTrimmer()
     for size in 0, WORTH_BYTES, WORTH_BYTES // 2:
         process.taken = (100 << 20) + size
         memory.look()
