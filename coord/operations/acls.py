@@ -3,10 +3,10 @@
 from typing import Final
 
 from coord import jute
-from coord.operations.context import Caller, ReadView, require
+from coord.operations.context import Caller, ReadView
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
+from coord.operations.queries import readable
 from coord.state import record as znode
-from coord.state.paths import ROOT
 from coord.state.permissions import (
     SASL,
     authenticate,
@@ -17,16 +17,10 @@ from coord.state.permissions import (
     user_name,
 )
 from coord.state.record import OPEN_ACL, STAT_SIZE
-from coord.wire.errors import AuthFailed, NoNode
+from coord.wire.errors import AuthFailed
 from coord.wire.numbers import Permission
 from coord.wire.records import ClientInfo, Id
-from coord.wire.requests import (
-    AuthRequest,
-    GetAclRequest,
-    SaslReply,
-    SaslRequest,
-    WhoAmIReply,
-)
+from coord.wire.requests import AuthRequest, GetAclRequest, SaslReply, SaslRequest, WhoAmIReply
 
 _GET_ACL: Final = RequestLayout(GetAclRequest)
 _ADMIN: Final = int(Permission.ADMIN)
@@ -34,12 +28,8 @@ _ADMIN: Final = int(Permission.ADMIN)
 
 def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Answer with ACL and Stat. Only a caller with ADMIN sees the password hashes."""
-    path: bytes = _GET_ACL.fields(frame, BODY_AT)[0]
-    record = view.tree.node(path or ROOT)
-    if record is None:
-        raise NoNode
+    record = readable(view, caller, needs, _GET_ACL.fields(frame, BODY_AT)[0])
     acl = znode.acl_of(record)
-    require(needs, acl, caller)
     if acl != OPEN_ACL and not permits(acl, caller.identities, _ADMIN):
         acl = masked_acl(acl)
     return acl + record[-STAT_SIZE:]

@@ -24,7 +24,6 @@ _BUNDLE: Final = Struct(">BIQII")
 _TIME_BYTES: Final[int] = _TIME.size
 _BUNDLE_BYTES: Final[int] = _BUNDLE.size
 _HEAD: Final = Struct(">qIH")
-_OPCODE: Final = Struct(">i")
 
 OVERTAKEN: Final = 0xFFFFFFFF
 """An attachment that no connection has, so a write under it is refused."""
@@ -67,7 +66,7 @@ def overtaken(operation: bytes) -> bytes:
 
 def encode_request(opcode: int, body: bytes) -> bytes:
     """Return op code and body, for the operations that no client sends."""
-    return _OPCODE.pack(opcode) + body
+    return opcode.to_bytes(4, "big", signed=True) + body
 
 
 def encode_bundle(replica: int, start: int, first: int, operations: Sequence[bytes]) -> bytes:
@@ -83,8 +82,7 @@ def encode_entry(time_ms: int, bundles: Iterable[bytes]) -> bytes:
 
 def time_of(entry: bytes) -> int:
     """Return the time that the leader gave to an entry."""
-    time_ms: int = _TIME.unpack_from(entry)[0]
-    return time_ms
+    return read_i64_be(entry, 0)
 
 
 def bundles_of(entry: bytes) -> list[Bundle]:
@@ -118,8 +116,7 @@ def operation_at(entry: bytes, at: int) -> Operation:
 
 def count_in(bundle: bytes) -> int:
     """Return how many operations an encoded bundle holds."""
-    count: int = _BUNDLE.unpack_from(bundle)[3]
-    return count
+    return read_i32_be(bundle, 13)
 
 
 def is_bundle(data: bytes, replica: int) -> bool:

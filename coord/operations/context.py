@@ -60,7 +60,6 @@ class Login(ABC):
     @abstractmethod
     def step(self, token: bytes) -> tuple[bytes | None, str | None]:
         """Return the answer, and the user's name once it is proven; raises AuthFailed."""
-        raise NotImplementedError
 
 
 @define(eq=False)
@@ -88,12 +87,10 @@ class Backups(ABC):
         Unless the caller is the super user, the backup fails at the first znode that it may not
         read.
         """
-        raise NotImplementedError
 
     @abstractmethod
     def entries(self, after: int, rehearsed_s: int = 0) -> EntriesReply:
         """Return the next applied entries of the log; raises BadArguments when they are gone."""
-        raise NotImplementedError
 
 
 @frozen
@@ -163,7 +160,7 @@ class Context:
             held.append((event, path, zxid, acl))
 
     def require(self, needs: int, acl: bytes) -> None:
-        """Raise NoAuth unless the ACL of a node permits it."""
+        """Raise NoAuth unless a znode's ACL grants the writer one of the permissions in `needs`."""
         if acl != OPEN_ACL and not permits(acl, identities_of(self.identities), needs):
             raise NoAuth
 
@@ -176,6 +173,6 @@ Answer = Callable[[ReadView, Caller, int, bytes], bytes | Slices]
 
 
 def require(needs: int, acl: bytes, caller: Caller) -> None:
-    """Raise NoAuth unless the ACL of a node permits it to a connection."""
+    """Raise NoAuth unless a znode's ACL grants a connection one of the permissions in `needs`."""
     if acl != OPEN_ACL and not permits(acl, caller.identities, needs):
         raise NoAuth

@@ -4,12 +4,12 @@ from typing import Final
 
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
-from coord.operations.context import Caller, ReadView, require
+from coord.operations.context import Caller, ReadView
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
+from coord.operations.queries import readable
 from coord.operations.reconfiguration import is_readable, usual_election_port
 from coord.state.genesis import CONFIG_PATH, SEVENTH_RULES, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
-from coord.state.record import acl_of
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, Unimplemented
 from coord.wire.numbers import Permission
 from coord.wire.records import Id
@@ -46,7 +46,7 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """
     request = decoded(ReconfigRequest, frame)
     try:
-        _require_permission(view, caller, needs)
+        readable(view, caller, needs, CONFIG_PATH)
     except NoAuth:
         if request.config_id not in (-1, configuration_version(view.tree)):
             raise BadVersion from None
@@ -59,14 +59,8 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def alter(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Return the request for the leader. A dry run needs no permission."""
     if not decoded(AlterRequest, frame).is_trial:
-        _require_permission(view, caller, needs)
+        readable(view, caller, needs, CONFIG_PATH)
     return frame[BODY_AT:]
-
-
-def _require_permission(view: ReadView, caller: Caller, needs: int) -> None:
-    record = view.store.get(CONFIG_PATH)
-    assert record is not None, "the tree was founded"
-    require(needs, acl_of(record), caller)
 
 
 def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
@@ -108,13 +102,15 @@ def configuration_text(configuration: Configuration, version: int, settings: Set
     Curator parses it with ZooKeeper's classes at each connection: see
     `QuorumServer.initializeWithAddressString` in server/quorum/QuorumPeer.java.
     """
-    line_of = server_line if settings.format_level >= SEVENTH_RULES else _server_with_one_port
-    ports = settings.election_port_of
-    lines = [
-        f"server.{member.id}={line_of(member, ports.get(member.id, 0))}\n"
-        for member in configuration.members
-    ]
-    return ("".join(lines) + f"version={version:x}").encode()
+    text, ports = "", settings.election_port_of
+    for member in configuration.members:
+        if settings.format_level >= SEVENTH_RULES:
+            line = server_line(member, ports.get(member.id, 0))
+        else:
+            port = member.peer_address.rpartition(":")[2]
+            line = f"{member.peer_address}:{port}:{_role(member)};{member.client_address}"
+        text += f"server.{member.id}={line}\n"
+    return f"{text}version={version:x}".encode()
 
 
 def server_line(member: EnsembleMember, election_port: int) -> str:
@@ -138,11 +134,6 @@ def server_line(member: EnsembleMember, election_port: int) -> str:
 def is_for_listening(address: str) -> bool:
     """Tell whether an address has a wildcard as its host."""
     return bool(address) and address.rpartition(":")[0] in WILDCARDS
-
-
-def _server_with_one_port(member: EnsembleMember, _election_port: int) -> str:
-    port = member.peer_address.rpartition(":")[2]
-    return f"{member.peer_address}:{port}:{_role(member)};{member.client_address}"
 
 
 def _role(member: EnsembleMember) -> str:

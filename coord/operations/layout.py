@@ -24,10 +24,7 @@ BODY_AT: Final = 8
 """Where the body begins in the frame of a request, behind xid and op code."""
 
 Fields = list[Any]
-"""The fields of a request, as numbers and bytes.
-
-A field that cannot be null comes without its length. Nullable fields and ACLs keep theirs.
-"""
+"""The fields of a request. Nullable fields and ACLs keep their length prefix, and others do not."""
 
 Record = TypeVar("Record")
 
@@ -48,7 +45,7 @@ _FORMS: Final = {
     Encoding.BUFFER: _NULLABLE,
 }
 _LAST_ACL: Final = [OPEN_ACL]
-"""The last ACL that was decoded. The next is mostly the same, and 500 entries take 1 ms."""
+"""The last decoded ACL. The next one is usually the same, and decoding 500 entries takes 1 ms."""
 _MULTI_HEADER_BYTES: Final = 9
 """A MultiHeader: op code, whether it is the end, error."""
 
@@ -151,7 +148,6 @@ class MultiLayout(RequestLayout):
 
 
 def _end(form: int, data: bytes, at: int) -> int:
-    """Return where a field ends."""
     if form > 0:
         end = at + form
     elif form == _ACL:

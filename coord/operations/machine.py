@@ -55,10 +55,7 @@ _NEED_NO_SESSION: Final = NEED_NO_SESSION
 
 
 class StateMachine:
-    """The replicated state of one replica, and the watches of its own clients.
-
-    After installing a snapshot, the replica makes a new machine.
-    """
+    """One replica's state and its clients' watches. An installed snapshot gets a new machine."""
 
     def __init__(
         self,
@@ -305,7 +302,7 @@ class StateMachine:
                 listing.close()
 
     def origin(self, replica: int) -> tuple[int, int]:
-        """Return (start, n) of the last write applied of a replica; (0, 0) when there is none."""
+        """Return (start, n) of a replica's last applied write; (0, 0) when there is none."""
         return self._origins.get(replica, (0, 0))
 
     def reapable(

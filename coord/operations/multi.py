@@ -18,10 +18,7 @@ from coord.wire.numbers import OpCode
 from coord.wire.requests import GetDataRequest
 
 REPLY_BYTES_MAX: Final = 2 << 20
-"""A multiRead fails beyond this size, since a request of 1 MiB could ask for gigabytes.
-
-By default, clients refuse replies over 1 MiB.
-"""
+"""A multiRead fails beyond this size, because a request of 1 MiB could ask for gigabytes."""
 LOOKED_AT_MAX: Final = SLICE_NAMES
 """It also fails beyond this many parts and child names, since it blocks the replica."""
 
@@ -30,7 +27,6 @@ CHANGED_BYTES_MAX: Final = 256 << 20
 log keeps in memory. Since format level 8."""
 
 _HEADER: Final = Struct(">iBi")
-_HEADER_SIZE: Final = _HEADER.size
 _COUNT: Final = Struct(">i")
 _ERROR: Final = Struct(">iBii")
 _END: Final = _HEADER.pack(OpCode.ERROR, 1, -1)
@@ -44,8 +40,8 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
 
     def multi(context: Context, _needs: int, fields: Fields) -> bytes:
         """Apply all parts or none. A failure is in the results; the reply has no error."""
-        savepoint = context.tree.begin()
-        undo_log, is_bounded = savepoint[1], context.settings.format_level >= EIGHTH_RULES
+        undo_log = context.tree.begin()
+        is_bounded = context.settings.format_level >= EIGHTH_RULES
         held: list[Change] = []
         context.held = held
         results = []
@@ -58,12 +54,12 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
                     context.tree.write_deferred()
                 results.append(headers[opcode] + apply(context, needs, part))
         except ZooKeeperError as error:
-            context.tree.roll_back(savepoint)
+            context.tree.roll_back(undo_log)
             return _failure(len(results), error.code, len(fields))
         finally:
             context.held = None
         context.tree.write_deferred()
-        context.tree.commit(savepoint)
+        context.tree.commit()
         for change in held:
             context.changed(*change)
         return b"".join([*results, _END])
@@ -95,17 +91,13 @@ def answering(parts: Mapping[int, tuple[Answer, int]]) -> Answer:
                 if not isinstance(body, bytes):
                     raise MarshallingError("the multiRead lists too many children")
                 result = _HEADER.pack(opcode, 0, 0) + body
+                if opcode == OpCode.GET_CHILDREN:
+                    looked_at += _COUNT.unpack_from(body)[0]
             results.append(result)
             size += len(result)
-            looked_at += 1 + (_names_in(result) if opcode == OpCode.GET_CHILDREN else 0)
+            looked_at += 1
             if size > REPLY_BYTES_MAX or looked_at > LOOKED_AT_MAX:
                 raise MarshallingError("the multiRead is too large")
         return b"".join([*results, _END])
 
     return multi_read
-
-
-def _names_in(result: bytes) -> int:
-    """Return the number of names in a getChildren result; 0 for an error."""
-    count: int = _COUNT.unpack_from(result, _HEADER_SIZE)[0]
-    return max(count, 0)

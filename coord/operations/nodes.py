@@ -184,7 +184,6 @@ def _place(
 
 
 def _fixed(context: Context, acl: bytes) -> bytes:
-    """Return the ACL to store at the current format level."""
     knows_sasl = context.settings.format_level >= SEVENTH_RULES
     return fixed_acl(acl, identities_of(context.identities), knows_sasl=knows_sasl)
 
@@ -197,7 +196,6 @@ def _refusal(flags: int, context: Context) -> ZooKeeperError:
 
 
 def _ttl(context: Context, ttl_ms: int) -> int:
-    """Validate the time to live of a createTTL."""
     if not context.settings.ttl_nodes:
         raise Unimplemented
     if not 0 < ttl_ms <= TTL_MAX_MS:
@@ -299,7 +297,6 @@ def set_acl(context: Context, needs: int, fields: Fields) -> bytes:
 
 def check(context: Context, needs: int, fields: Fields) -> bytes:
     """Check the version, and change nothing."""
-    path: bytes
     path, version = fields
     record = context.tree.node(path)
     if record is None:
@@ -310,7 +307,6 @@ def check(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def _missing(path: bytes) -> BadArguments | NoNode:
-    """Return the error for a path without a znode."""
     return NoNode() if is_path(path) else BadArguments()
 
 

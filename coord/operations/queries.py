@@ -1,8 +1,5 @@
 """Reading znodes: exists, getData, the children, the counts, the ephemerals.
 
-Each operation is an `Answer`. It gets the whole frame, and returns the body of the reply or raises
-its error.
-
 Reads do not validate paths: an illegal path is simply not found. The empty path means the root.
 """
 
@@ -32,11 +29,7 @@ from coord.state.store import Listing
 from coord.state.watches import WatchKind
 from coord.wire.errors import BadArguments, MarshallingError, NoNode
 from coord.wire.numbers import OpCode
-from coord.wire.requests import (
-    GetAllChildrenNumberRequest,
-    GetDataRequest,
-    GetEphemeralsRequest,
-)
+from coord.wire.requests import GetAllChildrenNumberRequest, GetDataRequest, GetEphemeralsRequest
 
 _DATA: Final = int(WatchKind.DATA)
 _CHILDREN: Final = int(WatchKind.CHILDREN)
@@ -63,7 +56,7 @@ def foresee(view: ReadView, frame: bytes, written: int) -> int:
     if opcode != _GET_DATA and opcode not in _LISTS:
         return SURPRISING_BYTES
     try:
-        record = _node(view, _PATH_AND_WATCH.pair(frame, BODY_AT)[0])
+        record = view.tree.node(_PATH_AND_WATCH.pair(frame, BODY_AT)[0] or ROOT)
     except MarshallingError:
         return 0
     if opcode == _GET_DATA:
@@ -74,7 +67,7 @@ def foresee(view: ReadView, frame: bytes, written: int) -> int:
 def exists(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Answer with the Stat. A watch is set even if the znode does not exist."""
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
-    record = _node(view, path)
+    record = view.tree.node(path or ROOT)
     if record is None:
         if 0 in path:
             raise BadArguments
@@ -91,7 +84,7 @@ def exists(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Answer with data and Stat; the hottest of all reads."""
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
-    record = view.store.get(path) if path[:1] == ROOT else _node(view, path)
+    record = view.store.get(path) if path[:1] == ROOT else view.tree.node(path or ROOT)
     if record is None:
         raise NoNode
     if record[ACL_LENGTH_AT:OPEN_BODY_AT] == OPEN_ACL_PREFIXED:
@@ -106,16 +99,12 @@ def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 def get_children(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes | Slices:
     """Answer with the names of the children."""
-    path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
-    record = _readable(view, caller, needs, path)
-    return _children(view, caller, path, watch, znode.children_of(record), b"")
+    return _children(view, caller, needs, frame, with_stat=False)
 
 
 def get_children2(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes | Slices:
     """Answer with the names of the children and the parent's Stat."""
-    path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
-    record = _readable(view, caller, needs, path)
-    return _children(view, caller, path, watch, znode.children_of(record), record[-STAT_SIZE:])
+    return _children(view, caller, needs, frame, with_stat=True)
 
 
 def get_all_children_number(
@@ -123,7 +112,7 @@ def get_all_children_number(
 ) -> bytes | Slices:
     """Answer with the number of descendants."""
     path: bytes = _PATH.fields(frame, BODY_AT)[0]
-    record = _readable(view, caller, needs, path)
+    record = readable(view, caller, needs, path)
     count = view.tree.descendants(path or ROOT, record)
     if count is None:
         count = _few_descendants(view, path)
@@ -143,9 +132,11 @@ def get_ephemerals(view: ReadView, caller: Caller, _needs: int, frame: bytes) ->
 
 
 def _children(
-    view: ReadView, caller: Caller, path: bytes, watch: int, count: int, stat: bytes
+    view: ReadView, caller: Caller, needs: int, frame: bytes, *, with_stat: bool
 ) -> bytes | Slices:
-    """Return the encoded names of a znode's `count` children, followed by `stat`."""
+    path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
+    record = readable(view, caller, needs, path)
+    count, stat = znode.children_of(record), record[-STAT_SIZE:] if with_stat else b""
     names: list[bytes] | None = None
     if count <= FEW_NAMES:
         names = view.store.children(path or ROOT)
@@ -180,11 +171,9 @@ def _in_one_slice(listing: Listing) -> list[bytes] | None:
 def _sliced_children(
     view: ReadView, caller: Caller, path: bytes, watch: int, stat: bytes
 ) -> Slices:
-    """Like `_children`, in slices."""
     if watch:
         view.watches.add(caller.watcher, path, _CHILDREN)
-    listing = view.store.listing(path or ROOT)
-    return (yield from _sliced(listing, stat))
+    return (yield from _sliced(view.store.listing(path or ROOT), stat))
 
 
 def _few_descendants(view: ReadView, path: bytes) -> int | None:
@@ -200,7 +189,6 @@ def _few_descendants(view: ReadView, path: bytes) -> int | None:
 
 
 def _sliced_descendants(view: ReadView, path: bytes) -> Slices:
-    """Return the number of very many descendants."""
     with closing(tally(view.store, path)) as slices:
         while (total := next(slices)) is None:
             yield
@@ -208,7 +196,6 @@ def _sliced_descendants(view: ReadView, path: bytes) -> Slices:
 
 
 def _sliced_ephemerals(view: ReadView, caller: Caller, prefix: bytes) -> Slices:
-    """Return the paths of very many ephemeral nodes, in any order."""
     listing = view.sessions.ephemeral_listing(caller.session_id)
     return (yield from _sliced(listing, b"", prefix))
 
@@ -247,17 +234,10 @@ def _packed(texts: list[bytes]) -> bytes:
     return packed.getvalue()
 
 
-def _readable(view: ReadView, caller: Caller, needs: int, path: bytes) -> bytes:
-    """Return the record of a node that the caller may read, or raise."""
-    record = _node(view, path)
+def readable(view: ReadView, caller: Caller, needs: int, path: bytes) -> bytes:
+    """Return a znode's record; raises NoNode and NoAuth."""
+    record = view.tree.node(path or ROOT)
     if record is None:
         raise NoNode
     require(needs, znode.acl_of(record), caller)
     return record
-
-
-def _node(view: ReadView, path: bytes) -> bytes | None:
-    """Return the record of a node, or None; the path may be anything a client sends."""
-    if path[:1] == ROOT:
-        return view.store.get(path)
-    return None if path else view.store.get(ROOT)

@@ -131,7 +131,6 @@ def deleted(context: Context, path: bytes, size: int) -> None:
 
 
 def _limited(tree: DataTree) -> list[bytes]:
-    """Return the paths that have limits."""
     paths = [path for path, _ in descend(tree.store, QUOTA_PATH) if path.endswith(LIMITS)]
     return [limited for path in paths if (limited := path[len(QUOTA_PATH) : -len(LIMITS)])]
 

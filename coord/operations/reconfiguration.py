@@ -82,7 +82,6 @@ def next_configuration(
 def _with_line(
     draft: Configuration, line: str, now: Configuration, disks: Mapping[int, int]
 ) -> Configuration:
-    """Apply one line of a request to the draft."""
     key, _, value = line.partition("=")
     key, value = key.strip(), value.strip()
     if key == "quorums":
@@ -157,7 +156,6 @@ def fault(configuration: Configuration) -> str:
 
 
 def _settings(encoded: bytes, key: str, value: str) -> bytes:
-    """Return the replicated settings with another value."""
     settings = jute.decode_all(Settings, encoded)
     if key == "ttl":
         if value not in ("true", "false"):

@@ -41,12 +41,10 @@ class Internal(IntEnum):
 
 @frozen
 class AttachRequest:
-    """Begin or resume a session, with the values from the client's greeting."""
+    """Begin a session (`session_id` 0) or resume one, as the client's greeting asks."""
 
     session_id: Long
-    """The session to resume; 0 for a new one."""
     password: Bytes
-    """Ignored for a new session."""
     timeout_ms: Int
 
 
@@ -184,7 +182,7 @@ def end(context: Context, session_id: int) -> None:
 
 
 def sweep(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Delete the next ephemeral nodes of a session that has ended."""
+    """Delete the next ephemeral znodes of a session that has ended."""
     session_id = fields[0]
     if session_id in context.sessions.ending and context.deleted < context.budget.entry:
         _sweep(context, session_id)
@@ -194,7 +192,7 @@ def sweep(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def _sweep(context: Context, session_id: int) -> None:
-    """Delete as many ephemeral nodes as the rules allow, in the order of their paths."""
+    """Delete as many ephemeral znodes as the rules allow, in the order of their paths."""
     sessions, budget = context.sessions, context.budget
     last = sessions.ending.get(session_id, b"")
     room = budget.entry if last else budget.session

@@ -37,7 +37,7 @@ class Write:
     opcode: int
     """An `OpCode`, or an `Internal`."""
     needs: Permission
-    """What the ACL of the node (create and delete: of its parent) must permit."""
+    """What the ACL of the znode must permit; for create and delete, the ACL of its parent."""
     apply: Apply
     is_public: bool = True
     """Whether a client may send it by itself."""
@@ -51,7 +51,6 @@ class Read:
 
     opcode: OpCode
     needs: Permission
-    """What the ACL of the node must permit."""
     answer: Answer
 
 
@@ -70,13 +69,12 @@ IN_MULTI_READ: Final = (
     Read(OpCode.GET_CHILDREN, READ, queries.get_children),
 )
 
-ROWS: Final[tuple[Write | Read, ...]] = (
+_MULTI: Final = multi.applying({r.opcode: (r.apply, int(r.needs)) for r in IN_MULTI})
+_MULTI_READ: Final = multi.answering({r.opcode: (r.answer, int(r.needs)) for r in IN_MULTI_READ})
+
+WRITES: Final = (
     *IN_MULTI,
-    Write(
-        OpCode.MULTI,
-        NOTHING,
-        multi.applying({r.opcode: (r.apply, int(r.needs)) for r in IN_MULTI}),
-    ),
+    Write(OpCode.MULTI, NOTHING, _MULTI),
     Write(OpCode.SET_ACL, ADMIN, nodes.set_acl, takes_room=True),
     Write(OpCode.PLACE, NOTHING, placing.place, takes_room=True),
     Write(OpCode.CLOSE_SESSION, NOTHING, sessions.close_session),
@@ -86,12 +84,10 @@ ROWS: Final[tuple[Write | Read, ...]] = (
     Write(Internal.UPGRADE, NOTHING, sessions.upgrade, is_public=False),
     Write(Internal.SWEEP, NOTHING, sessions.sweep, is_public=False),
     Write(Internal.COUNTED, NOTHING, quotas.counted, is_public=False),
+)
+READS: Final = (
     *IN_MULTI_READ,
-    Read(
-        OpCode.MULTI_READ,
-        NOTHING,
-        multi.answering({r.opcode: (r.answer, int(r.needs)) for r in IN_MULTI_READ}),
-    ),
+    Read(OpCode.MULTI_READ, NOTHING, _MULTI_READ),
     Read(OpCode.EXISTS, READ, queries.exists),
     Read(OpCode.GET_CHILDREN2, READ, queries.get_children2),
     Read(OpCode.GET_ALL_CHILDREN_NUMBER, READ, queries.get_all_children_number),
@@ -114,11 +110,6 @@ ROWS: Final[tuple[Write | Read, ...]] = (
 )
 
 
-ANSWERS: Final[dict[int, tuple[Answer, int]]] = {
-    row.opcode: (row.answer, int(row.needs)) for row in ROWS if isinstance(row, Read)
-}
-
-
 def _layout(row: Write) -> RequestLayout:
     if row.opcode == OpCode.MULTI:
         return MultiLayout({part.opcode: _layout(part) for part in IN_MULTI})
@@ -127,19 +118,12 @@ def _layout(row: Write) -> RequestLayout:
     return RequestLayout(EXCHANGES[OpCode(row.opcode)][0])
 
 
-APPLIES: Final[dict[int, tuple[Apply, int, RequestLayout]]] = {
-    row.opcode: (row.apply, int(row.needs), _layout(row)) for row in ROWS if isinstance(row, Write)
-}
-
-LAYOUTS: Final[dict[int, RequestLayout]] = {
-    row.opcode: APPLIES[row.opcode][2] for row in ROWS if isinstance(row, Write) and row.is_public
-}
+ANSWERS: Final[dict[int, tuple[Answer, int]]] = {r.opcode: (r.answer, int(r.needs)) for r in READS}
+APPLIES: Final = {row.opcode: (row.apply, int(row.needs), _layout(row)) for row in WRITES}
+LAYOUTS: Final = {row.opcode: APPLIES[row.opcode][2] for row in WRITES if row.is_public}
 """The writes that a client may send. An op code that is neither here nor in ANSWERS is answered
 with Unimplemented, and its connection is closed."""
-
-TAKE_ROOM: Final = frozenset(
-    row.opcode for row in ROWS if isinstance(row, Write) and row.takes_room
-)
+TAKE_ROOM: Final = frozenset(row.opcode for row in WRITES if row.takes_room)
 
 _FLAGS: Final = 3
 """The position of the flags among the fields of a create."""

@@ -7,7 +7,7 @@ from typing import Final
 from coord import jute
 from coord.frozen import frozen
 from coord.operations.context import Caller, ReadView
-from coord.operations.layout import BODY_AT, PairLayout, decoded
+from coord.operations.layout import BODY_AT, PairLayout
 from coord.operations.slices import SLICE_PATHS, Slices
 from coord.state import record as znode
 from coord.state.paths import ROOT
@@ -45,16 +45,6 @@ _KINDS: Final = {
     _List.PERSISTENT: WatchKind.PERSISTENT,
     _List.RECURSIVE: WatchKind.RECURSIVE,
 }
-
-
-@frozen
-class _Since:
-    relative_zxid: jute.Long
-
-
-@frozen
-class _Length:
-    count: jute.Int
 
 
 @frozen
@@ -101,7 +91,7 @@ def _set_again(
     view: ReadView, caller: Caller, frame: bytes, lists: tuple[_List, ...]
 ) -> bytes | Slices:
     """Answer a short request at once. A long one is even decoded in slices."""
-    since = decoded(_Since, frame).relative_zxid
+    since = _number_at(frame, BODY_AT, 8)
     if len(frame) > _AT_ONCE_BYTES:
         return _setting(view, caller, since, _paths_in(frame, lists))
     for _ in _setting(view, caller, since, list(_paths_in(frame, lists))):
@@ -110,18 +100,25 @@ def _set_again(
 
 
 def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, bytes]]:
-    """Go through a SetWatchesRequest or a SetWatches2Request."""
-    try:
-        _, at = jute.decode(_Since, frame, BODY_AT)
-        for each in lists:
-            length, at = jute.decode(_Length, frame, at)
-            if length.count < 0:
-                raise MarshallingError("null list of paths")
-            for _ in range(length.count):
+    """Yield each path of a SetWatchesRequest or a SetWatches2Request, with its list."""
+    at = BODY_AT + 8
+    for each in lists:
+        count = _number_at(frame, at, 4)
+        at += 4
+        if count < 0:
+            raise MarshallingError("null list of paths")
+        for _ in range(count):
+            try:
                 watched, at = jute.decode(_ListedPath, frame, at)
-                yield each, watched.path.encode()
-    except jute.DecodeError as error:
-        raise MarshallingError(str(error)) from error
+            except jute.DecodeError as error:
+                raise MarshallingError(str(error)) from error
+            yield each, watched.path.encode()
+
+
+def _number_at(frame: bytes, at: int, size: int) -> int:
+    if at + size > len(frame):
+        raise MarshallingError("too short for a setWatches")
+    return int.from_bytes(frame[at : at + size], signed=True)
 
 
 def _setting(
@@ -139,7 +136,7 @@ def _setting(
             event = _missed(named_in, record, since)
         if event is None:
             view.watches.add(caller.watcher, path, _KINDS[named_in])
-        # An event about a node that the caller may not read is dropped, as at any delivery.
+        # An event about a znode that the caller may not read is dropped, as at any delivery.
         elif record is None or may_read(znode.acl_of(record), caller.identities):
             caller.deliver(event, path, _CAUGHT_UP)
         if place % SLICE_PATHS == 0:

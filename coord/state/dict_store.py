@@ -5,23 +5,7 @@
 from collections.abc import Generator, Iterator
 
 from coord.state.paths import child_of
-from coord.state.store import Store, Table
-
-
-class ListedValues:
-    """A `Listing` whose values were all copied at once."""
-
-    def __init__(self, values: list[bytes]) -> None:
-        self._values = values
-        self._taken = 0
-
-    def take(self, count: int) -> list[bytes]:
-        taken = self._values[self._taken : self._taken + count]
-        self._taken += len(taken)
-        return taken
-
-    def close(self) -> None:
-        pass
+from coord.state.store import Listing, Store, Table
 
 
 class DictStore(Store):
@@ -35,9 +19,6 @@ class DictStore(Store):
 
     def get(self, path: bytes) -> bytes | None:
         return self._nodes.get(path)
-
-    def add(self, path: bytes, record: bytes) -> None:
-        self.put(path, record)
 
     def put(self, path: bytes, record: bytes) -> None:
         if path not in self._nodes and path != b"/":
@@ -56,8 +37,8 @@ class DictStore(Store):
     def children(self, path: bytes) -> list[bytes]:
         return list(self._names.get(b"" if path == b"/" else path, ()))
 
-    def listing(self, path: bytes) -> ListedValues:
-        return ListedValues(self.children(path))
+    def listing(self, path: bytes) -> Listing:
+        return Listing(self.children(path))
 
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
         paths = [path] if path in self._nodes else []
@@ -65,8 +46,8 @@ class DictStore(Store):
             paths += [child_of(each, name) for name in self._names.get(each, ())]
         yield from [self._nodes[each] for each in paths]
 
-    def row_listing(self, table: Table, prefix: bytes) -> ListedValues:
-        return ListedValues([value for _, value in self.rows(table, prefix)])
+    def row_listing(self, table: Table, prefix: bytes) -> Listing:
+        return Listing([value for _, value in self.rows(table, prefix)])
 
     def row(self, table: Table, key: bytes) -> bytes | None:
         return self._rows[table].get(key)

@@ -71,8 +71,8 @@ class Settings:
     ttl_nodes: Bool
     """Whether createTTL is allowed. If not, it gets Unimplemented, as by ZooKeeper's default."""
     additions: Rest = b""
-    """Settings of later levels, as words "key:value". A default has no word, so the bytes equal
-    those that older releases store."""
+    """Settings of later levels, as words "key:value". A default has no word, as in older
+    releases."""
 
     @property
     def election_port_of(self) -> dict[int, int]:

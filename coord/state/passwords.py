@@ -75,9 +75,8 @@ def hash_size(digest: str) -> int:
     """Return the size in bytes of the hash in "user:hash"; 0 if no algorithm fits."""
     user, _, text = digest.partition(":")
     size = len(text.rstrip("=")) * 3 // 4
-    return (
-        size if user and _is_base64(text) and not len(text) % 4 and size in _SIZES.values() else 0
-    )
+    is_well_formed = user and _is_base64(text) and not len(text) % 4
+    return size if is_well_formed and size in _SIZES.values() else 0
 
 
 def algorithms_of(credential: bytes, digest: str) -> Algorithms:

@@ -8,7 +8,7 @@ from mypy_extensions import i64
 ROOT: Final = b"/"
 _SLASH: Final = ord("/")
 _LOOKED_AT: Final = 64
-"""`last_slash` scans this many bytes before it calls `rfind`: compiled, a scan is 4 times
+"""`last_slash` scans this many bytes before it calls `rfind`. Compiled, a scan is 4 times
 faster."""
 
 # Printable ASCII without the slash.

@@ -1,7 +1,6 @@
 """ACLs in their stored encoding, identities, and authentication.
 
-Nearly every znode is open to the world, so that case is one comparison of bytes. Other results are
-cached by ACL, identities and permission.
+Nearly every znode is open to the world, which is one comparison of bytes. Other checks are cached.
 """
 
 import ipaddress
@@ -54,10 +53,9 @@ ACL_BYTES_MAX: Final = 16384
 
 @frozen
 class AclList:
-    """A vector<ACL> by itself."""
+    """A vector<ACL> by itself; null means the same as empty."""
 
     acls: Vector[Acl]
-    """Null means the same as empty."""
 
 
 @frozen
@@ -152,7 +150,6 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
 
 
 def _is_valid(who: Id) -> bool:
-    """Tell whether an ACL may name this id of a known scheme."""
     if who.id is None:
         raise MarshallingError(f"null id of scheme {who.scheme}")
     if who.scheme == "world":

@@ -16,7 +16,7 @@ ROWS_MAX: Final = 10_000
 LOOK_MS: Final = 1000
 """The interval between two looks."""
 TURN_MS: Final = 10_000
-"""The interval between two long looks, which also read rows behind the first ones."""
+"""The interval between two long looks, which read further rows too."""
 
 AgeOf = Callable[[int, int], int]
 """(zxid, time of a znode's last change) -> the znode's age in ms."""
@@ -58,9 +58,9 @@ def _seem_due(
     store: Store, latest_ms: int, limit: int, *, emptied: bool
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield the first rows that are due and, in a long look, as many later ones."""
-    least = b"" if emptied else rows.due_key(1)  # emptied containers are due from 0 on
+    least = b"" if emptied else rows.number_key(1)  # emptied containers are due from 0 on
     asked = itertools.islice(store.rows(Table.REAPABLE, b"", least), ROWS_MAX)
-    due = itertools.takewhile(lambda row: rows.due_of(row[0]) < latest_ms, asked)
+    due = itertools.takewhile(lambda row: rows.number_in(row[0]) < latest_ms, asked)
     yield from itertools.islice(due, limit)
     turn, since_ms = divmod(latest_ms, TURN_MS)
     if since_ms < LOOK_MS:

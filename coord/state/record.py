@@ -30,27 +30,22 @@ class NodeKind(IntEnum):
     TTL = 3  # ttl_ms without children and without a change of its data
 
 
-CHECKSUM: Final = Struct(">I")
 HEAD: Final = Struct(">BqqI")
-"""kind, ttl_ms, creates, acl_length: follows the checksum."""
+"""Follows the checksum: kind, ttl_ms, creates, acl_length."""
 HEAD_AT: Final = 4
 KIND_AT: Final = HEAD_AT
-"""One byte, so `record[KIND_AT]` is a `NodeKind`."""
 TTL_AT: Final = 5
 CREATES_AT: Final = 13
 """How many children were ever created below this znode: the next sequence number."""
-ACL_LENGTH: Final = Struct(">I")
 ACL_LENGTH_AT: Final = 21
 ACL_AT: Final = 25
 OPEN_ACL: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
-"""world:anyone with all permissions. Nearly every znode has it, so it is compared as bytes. It is
-defined in this compiled module because each write reads it several times."""
-OPEN_ACL_PREFIXED: Final = ACL_LENGTH.pack(len(OPEN_ACL)) + OPEN_ACL
+"""world:anyone with all permissions. Nearly every znode has it, so writes compare it as bytes."""
+OPEN_ACL_PREFIXED: Final = len(OPEN_ACL).to_bytes(4, "big") + OPEN_ACL
 """The open ACL as it is stored at `ACL_LENGTH_AT`."""
 OPEN_BODY_AT: Final = ACL_AT + len(OPEN_ACL)
 """Where the data begins in a record with the open ACL."""
 STAT: Final = Struct(">qqqqiiiqiiq")
-"""In the order of `coord.wire.records.StatRecord`."""
 STAT_SIZE: Final = 68
 # Offsets within the Stat.
 MZXID: Final = 8
@@ -167,15 +162,9 @@ def with_data(
 
 def with_text(record: bytes, path: bytes, text: bytes) -> bytes:
     """Return the record with other data. Only the length changes in the Stat."""
-    at = len(record) - STAT_SIZE
-    content = BytesWriter()
-    content.write(record[HEAD_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)])
-    write_i32_be(content, len(text))
-    content.write(text)
-    content.write(record[at : at + DATA_LENGTH])
-    write_i32_be(content, len(text))
-    content.write(record[at + CHILDREN :])
-    return _sealed(path, content)
+    length, stat = len(text).to_bytes(4, "big"), record[-STAT_SIZE:]
+    head = record[HEAD_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)]
+    return sealed(path, b"".join([head, length, text, stat[:DATA_LENGTH], length, stat[CHILDREN:]]))
 
 
 def with_children(record: bytes, path: bytes, zxid: int, creates: int, deletes: int) -> bytes:
@@ -274,7 +263,7 @@ def children_of(record: bytes) -> int:
 
 
 def owner_of(record: bytes) -> int:
-    """Return the session that owns the node; 0 when none does."""
+    """Return the session that owns the znode; 0 when none does."""
     return read_i64_be(record, len(record) - STAT_SIZE + OWNER)
 
 

@@ -8,16 +8,16 @@ from hashlib import blake2b
 from struct import Struct
 from typing import Final
 
-from coord.state.record import CHECKSUM, crc32
+from librt.strings import read_i64_be
+
+from coord.state.record import checksum_of, crc32
 from coord.state.store import Table
 
-_CHECKSUM_SIZE: Final = CHECKSUM.size
 _HASH_SIZE: Final = 16
 _PATH_LENGTH_MAX: Final = 180
 """A key holds the hash of a longer path, because keys have at most 200 bytes."""
 
-_SESSION: Final = Struct(">q")
-_DUE: Final = Struct(">q")
+_NUMBER: Final = Struct(">q")
 
 
 def term_of(table: Table, key: bytes, value: bytes) -> int:
@@ -27,42 +27,22 @@ def term_of(table: Table, key: bytes, value: bytes) -> int:
 
 def is_intact(table: Table, key: bytes, stored: bytes) -> bool:
     """Tell whether a row that was read from a store belongs there and is undamaged."""
-    if len(stored) < _CHECKSUM_SIZE:
-        return False
-    term: int = CHECKSUM.unpack_from(stored)[0]
-    return term_of(table, key, stored[_CHECKSUM_SIZE:]) == term
+    return len(stored) >= 4 and term_of(table, key, stored[4:]) == checksum_of(stored)
 
 
-def session_key(session_id: int) -> bytes:
-    """Return the key of a session, and the prefix of the keys of its ephemeral nodes."""
-    return _SESSION.pack(session_id)
+def number_key(number: int) -> bytes:
+    """Return a session id or a due time as a key, or as the prefix of keys."""
+    return _NUMBER.pack(number)
 
 
-def session_id_of(key: bytes) -> int:
-    """Return the session that a key begins with."""
-    session_id: int = _SESSION.unpack_from(key)[0]
-    return session_id
+def number_in(key: bytes) -> int:
+    """Return the session id or the due time that a key begins with."""
+    return read_i64_be(key, 0)
 
 
-def ephemeral_key(session_id: int, path: bytes) -> bytes:
-    """Return the key under which a session's ephemeral node is listed."""
-    return _SESSION.pack(session_id) + _hash(path)
-
-
-def reapable_key(due_ms: int, path: bytes) -> bytes:
-    """Return the key in REAPABLE of a znode that is due from `due_ms` on."""
-    return _DUE.pack(due_ms) + _hash(path)
-
-
-def due_key(due_ms: int) -> bytes:
-    """Return the prefix of the keys in REAPABLE with this due time."""
-    return _DUE.pack(due_ms)
-
-
-def due_of(key: bytes) -> int:
-    """Return the due time in a key of REAPABLE."""
-    due_ms: int = _DUE.unpack_from(key)[0]
-    return due_ms
+def listed_key(number: int, path: bytes) -> bytes:
+    """Return a znode's key under its owner in EPHEMERALS, or under its due time in REAPABLE."""
+    return _NUMBER.pack(number) + _hash(path)
 
 
 def path_key(path: bytes) -> bytes:

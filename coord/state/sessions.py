@@ -11,7 +11,6 @@ from typing import Final
 
 from coord.frozen import frozen
 from coord.state import rows
-from coord.state.record import CHECKSUM
 from coord.state.store import Listing, Table
 from coord.state.tree import DataTree
 from coord.wire.errors import SessionExpired
@@ -36,12 +35,12 @@ class SessionRecord:
 
 def password_of(password_key: bytes, session_id: int) -> bytes:
     """Return the password that resumes a session."""
-    return hmac.digest(password_key, rows.session_key(session_id), "sha256")[:PASSWORD_SIZE]
+    return hmac.digest(password_key, rows.number_key(session_id), "sha256")[:PASSWORD_SIZE]
 
 
 def path_in(row: bytes) -> bytes:
     """Return the path in a row of EPHEMERALS, which stands behind the checksum."""
-    return row[CHECKSUM.size :]
+    return row[4:]
 
 
 class SessionTable:
@@ -57,13 +56,13 @@ class SessionTable:
         self._timeouts_ms: dict[int, int] = {}
         self._barred: set[int] = set()
         for key, value in tree.store.rows(Table.SESSIONS):
-            session_id = rows.session_id_of(key)
+            session_id = rows.number_in(key)
             attachment, self._timeouts_ms[session_id] = _VALUE.unpack(value[4:])
             self.attachments[session_id] = attachment
             if attachment == BARRED:
                 self._barred.add(session_id)
         self.ending: dict[int, bytes] = {
-            rows.session_id_of(key): value[4:] for key, value in tree.store.rows(Table.ENDING)
+            rows.number_in(key): value[4:] for key, value in tree.store.rows(Table.ENDING)
         }
         """A copy of the table ENDING. The session that has waited longest comes first."""
 
@@ -111,28 +110,28 @@ class SessionTable:
         del self.attachments[session_id]
         del self._timeouts_ms[session_id]
         self._barred.discard(session_id)
-        self._tree.delete_row(Table.SESSIONS, rows.session_key(session_id))
+        self._tree.delete_row(Table.SESSIONS, rows.number_key(session_id))
 
     def ephemerals_left(self, session_id: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield a session's remaining rows of EPHEMERALS, in the same order on all replicas."""
         least = self.ending.get(session_id, b"")
-        return self._tree.store.rows(Table.EPHEMERALS, rows.session_key(session_id), least)
+        return self._tree.store.rows(Table.EPHEMERALS, rows.number_key(session_id), least)
 
     def swept(self, session_id: int, last: bytes | None) -> None:
         """Record that a session's ephemeral znodes are deleted up to the key `last`; None: all."""
         was_ending = self.ending.pop(session_id, None) is not None
         if last is not None:
             self.ending[session_id] = last
-            self._tree.put_row(Table.ENDING, rows.session_key(session_id), last)
+            self._tree.put_row(Table.ENDING, rows.number_key(session_id), last)
         elif was_ending:
-            self._tree.delete_row(Table.ENDING, rows.session_key(session_id))
+            self._tree.delete_row(Table.ENDING, rows.number_key(session_id))
 
     def ephemeral_listing(self, session_id: int) -> Listing:
         """List a session's rows of EPHEMERALS, which `path_in` decodes."""
-        return self._tree.store.row_listing(Table.EPHEMERALS, rows.session_key(session_id))
+        return self._tree.store.row_listing(Table.EPHEMERALS, rows.number_key(session_id))
 
     def _put(self, session_id: int, attachment: int, timeout_ms: int) -> None:
         self.attachments[session_id] = attachment
         self._timeouts_ms[session_id] = timeout_ms
-        key = rows.session_key(session_id)
+        key = rows.number_key(session_id)
         self._tree.put_row(Table.SESSIONS, key, _VALUE.pack(attachment, timeout_ms))

@@ -12,12 +12,11 @@ Rules
    collide with the keys of rows.
 """
 
-# ruff: noqa: D102  (the base class describes the methods)
-
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from enum import IntEnum
-from typing import Any, Final, Protocol
+from itertools import islice
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
@@ -39,16 +38,26 @@ PATH_KEY: Final = b"path_key"
 """Key of the META row whose value, after its 4 bytes of checksum, keys the hash of paths."""
 
 
-class Listing(Protocol):
-    """A snapshot of many short values, to be read in slices. The reader must close it."""
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Listing:
+    """A snapshot of many short values, to be read in slices.
+
+    The reader must close it soon: until then, the tree's file cannot reuse pages.
+    """
+
+    def __init__(self, values: Iterable[bytes], release: Callable[[], None] | None = None) -> None:
+        self._values = iter(values)
+        self._release = release
 
     def take(self, count: int) -> list[bytes]:
         """Return at most `count` further values; none at the end."""
-        ...
+        return list(islice(self._values, count))
 
     def close(self) -> None:
-        """Release the snapshot. May be called again."""
-        ...
+        """Release the snapshot; may be repeated."""
+        release, self._release = self._release, None
+        if release is not None:
+            release()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -57,8 +66,7 @@ class Store(ABC):
 
     @abstractmethod
     def get(self, path: bytes) -> bytes | None:
-        """Return the record of a node, or None when it does not exist."""
-        raise NotImplementedError
+        """Return the record of a znode, or None when it does not exist."""
 
     def lacks(self, path: bytes, parent: bytes, name: bytes) -> bool:  # noqa: ARG002 - may be useful
         """Whether a znode does not exist. The caller has split its path at the last `/`."""
@@ -68,27 +76,25 @@ class Store(ABC):
         """Whether changes come faster than checkpoints write them. Background work should wait."""
         return False
 
-    @abstractmethod
     def add(self, path: bytes, record: bytes) -> None:
         """Create a znode that does not exist. Its parent exists."""
+        self.put(path, record)
 
     @abstractmethod
     def put(self, path: bytes, record: bytes) -> None:
-        """Create a node as `add` does, or replace its record."""
+        """Create a znode as `add` does, or replace its record."""
 
     @abstractmethod
     def delete(self, path: bytes) -> None:
-        """Remove a node that exists and has no children."""
+        """Remove a znode that exists and has no children."""
 
     @abstractmethod
     def children(self, path: bytes) -> list[bytes]:
         """Return the names of all children, in any order."""
-        raise NotImplementedError
 
     @abstractmethod
     def listing(self, path: bytes) -> Listing:
         """Return a snapshot of `children`, to be read in slices."""
-        raise NotImplementedError
 
     @abstractmethod
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
@@ -97,17 +103,14 @@ class Store(ABC):
         The first step takes a snapshot. None stands for a skipped item, so that no step is long.
         The caller must close the generator.
         """
-        raise NotImplementedError
 
     @abstractmethod
     def row_listing(self, table: Table, prefix: bytes) -> Listing:
         """Return a snapshot of the values of `rows`, in any order."""
-        raise NotImplementedError
 
     @abstractmethod
     def row(self, table: Table, key: bytes) -> bytes | None:
         """Return the value of a row, or None when there is none."""
-        raise NotImplementedError
 
     @abstractmethod
     def put_row(self, table: Table, key: bytes, value: bytes) -> None:
@@ -125,85 +128,3 @@ class Store(ABC):
 
         Keys below `least` are skipped at no cost. The caller changes nothing while it iterates.
         """
-        raise NotImplementedError
-
-
-class UndoLog(Store):
-    """Forwards a multi's changes to a store, and records how to undo them."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        self._undo: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
-        # Keep only the oldest record of a znode: each part of a multi may replace a large one.
-        self._kept: set[bytes] = set()
-        self.kept_bytes = 0
-        """The size of the records that a rollback would restore."""
-
-    def keep(self, undo: Callable[..., None], *arguments: Any) -> None:
-        """Record how to undo a change outside the store."""
-        self._undo.append((undo, arguments))
-
-    def roll_back(self) -> None:
-        """Undo all changes, the last one first."""
-        while self._undo:
-            undo, arguments = self._undo.pop()
-            undo(*arguments)
-
-    def get(self, path: bytes) -> bytes | None:
-        return self._store.get(path)
-
-    def lacks(self, path: bytes, parent: bytes, name: bytes) -> bool:
-        return self._store.lacks(path, parent, name)
-
-    def children(self, path: bytes) -> list[bytes]:
-        return self._store.children(path)
-
-    def listing(self, path: bytes) -> Listing:
-        return self._store.listing(path)
-
-    def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
-        return self._store.subtree(path)
-
-    def row_listing(self, table: Table, prefix: bytes) -> Listing:
-        return self._store.row_listing(table, prefix)
-
-    def row(self, table: Table, key: bytes) -> bytes | None:
-        return self._store.row(table, key)
-
-    def rows(
-        self, table: Table, prefix: bytes = b"", least: bytes = b""
-    ) -> Iterator[tuple[bytes, bytes]]:
-        return self._store.rows(table, prefix, least)
-
-    def add(self, path: bytes, record: bytes) -> None:
-        self._undo.append((self._store.delete, (path,)))
-        self._store.add(path, record)
-
-    def put(self, path: bytes, record: bytes) -> None:
-        old = self.get(path)
-        if old is None:
-            self._undo.append((self._store.delete, (path,)))
-        elif path not in self._kept:
-            self._kept.add(path)
-            self.kept_bytes += len(old)
-            self._undo.append((self._store.put, (path, old)))
-        self._store.put(path, record)
-
-    def delete(self, path: bytes) -> None:
-        old = self.get(path)
-        assert old is not None, path
-        self.kept_bytes += len(old)
-        self._undo.append((self._store.put, (path, old)))
-        self._store.delete(path)
-
-    def put_row(self, table: Table, key: bytes, value: bytes) -> None:
-        old = self.row(table, key)
-        if old is None:
-            self._undo.append((self._store.delete_row, (table, key)))
-        else:
-            self._undo.append((self._store.put_row, (table, key, old)))
-        self._store.put_row(table, key, value)
-
-    def delete_row(self, table: Table, key: bytes) -> None:
-        self._undo.append((self._store.put_row, (table, key, self.row(table, key))))
-        self._store.delete_row(table, key)

@@ -22,16 +22,17 @@ The operations validate requests. This module checks nothing.
 """
 
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from librt.strings import BytesWriter, write_i64_be
+from librt.strings import BytesWriter, read_i64_be, write_i64_be
 
 from coord.state import record as znode
 from coord.state import rows
 from coord.state.paths import ROOT, child_of, last_slash
-from coord.state.record import KIND_AT, STAT_SIZE, NodeKind, checksum_of, crc32
-from coord.state.store import Store, Table, UndoLog
+from coord.state.record import KIND_AT, STAT_SIZE, NodeKind, checksum_of
+from coord.state.store import Store, Table
 
 STATE_KEY: Final = b"state"
 DEPTH_KEY: Final = b"depth"
@@ -48,7 +49,7 @@ _TTL: Final = int(NodeKind.TTL)
 
 
 class TreeState(NamedTuple):
-    """What (META, "state") holds."""
+    """The counters in the row (META, "state")."""
 
     zxid: int
     """Number of the last operation; 0 before the first."""
@@ -65,8 +66,21 @@ class TreeState(NamedTuple):
     """The digest without this row."""
 
 
-Savepoint = tuple[Store, UndoLog, tuple[int, ...], dict[bytes, int]]
-"""The real store, the undo log over it, the counters, and the unsaved changes of DESCENDANTS."""
+class UndoLog:
+    """The tree's counters before a multi, and the calls that undo the multi's changes."""
+
+    def __init__(self, counts: tuple[int, ...], deeper_changes: dict[bytes, int]) -> None:
+        self.counts = counts
+        self.deeper_changes = deeper_changes
+        self.calls: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self.replaced: set[bytes] = set()
+        """A multi may replace one large record many times, so only the oldest is kept."""
+        self.kept_bytes = 0
+        """The size of the records that a rollback would restore."""
+
+    def keep(self, undo: Callable[..., None], *arguments: Any) -> None:
+        """Record the call that undoes a change."""
+        self.calls.append((undo, arguments))
 
 
 class DataTree:
@@ -74,6 +88,7 @@ class DataTree:
 
     def __init__(self, store: Store) -> None:
         self.store = store
+        self._undo: UndoLog | None = None  # during a multi
         # Unsaved changes of DESCENDANTS: grandparent -> grandchildren that this entry added.
         self._deeper_changes: dict[bytes, int] = {}
         # The latest of these changes is kept apart, since the next one is mostly in the same place.
@@ -119,10 +134,10 @@ class DataTree:
         write_i64_be(packed, self.sum)
         return packed.getvalue()
 
-    # Nodes.
+    # Znodes.
 
     def node(self, path: bytes) -> bytes | None:
-        """Return the record of a node, or None; the path may be anything a client sends."""
+        """Return a znode's record, or None; the path may be anything a client sends."""
         return self.store.get(path) if path.startswith(ROOT) else None
 
     def parent(self, path: bytes) -> bytes | None:
@@ -132,7 +147,7 @@ class DataTree:
         """
         if self.deferred and path == self._parent_path:
             return self._parent
-        if self.usage and path in self.usage:  # or a later write of the usage makes it stale
+        if self.usage and path in self.usage:  # a later write of the usage would make it stale
             self.write_deferred()
         return self.node(path)
 
@@ -155,37 +170,36 @@ class DataTree:
         `parent` is (path, record), `head` comes from `record.new_head`, `data` is a jute buffer,
         and `owner` is a session id or 0.
         """
-        zxid = self.zxid
-        record = znode.new_record(path, head, data, zxid, self.time_ms, owner)
-        self.store.add(path, record)
-        self.node_count += 1
-        self.data_bytes += len(path) + len(data) - 4
-        self.sum += checksum_of(record)
-        if head[0]:
-            self._list(path, record)
-        parent_path, old = parent
-        if not self.deferred or parent_path != self._parent_path:
-            self._defer_for(parent_path, old)
-        self.deferred += 1
-        self._last_change = zxid
+        record = znode.new_record(path, head, data, self.zxid, self.time_ms, owner)
+        self._add(path, record, len(data) - 4)
+        self._defer(parent)
         return record
-
-    def _defer_for(self, path: bytes, record: bytes) -> None:
-        """Start to defer the changes of another parent."""
-        self.write_deferred()
-        self._parent_path, self._parent = path, record
-        if record[KIND_AT] > _EPHEMERAL:
-            self._unlist(path, record)
 
     def place(self, path: bytes, record: bytes) -> None:
         """Add a finished record, which its parent counts already."""
+        self._add(path, record, znode.data_length_of(record))
+        self._count_deeper(path[: last_slash(path)], 1)
+
+    def _add(self, path: bytes, record: bytes, data_length: int) -> None:
+        if self._undo is not None:
+            self._undo.keep(self.store.delete, path)
         self.store.add(path, record)
         self.node_count += 1
-        self.data_bytes += len(path) + znode.data_length_of(record)
+        self.data_bytes += len(path) + data_length
         self.sum += checksum_of(record)
         if record[KIND_AT]:
             self._list(path, record)
-        self._count_deeper(path[: last_slash(path)], 1)
+
+    def _defer(self, parent: tuple[bytes, bytes]) -> None:
+        """Count one more create or delete that the parent's record lacks."""
+        path, record = parent
+        if not self.deferred or path != self._parent_path:
+            self.write_deferred()
+            self._parent_path, self._parent = path, record
+            if record[KIND_AT] > _EPHEMERAL:
+                self._unlist(path, record)
+        self.deferred += 1
+        self._last_change = self.zxid
 
     def write_deferred(self) -> None:
         """Write the deferred update of the parent, and the quota usage."""
@@ -213,12 +227,11 @@ class DataTree:
 
     def delete(self, path: bytes, record: bytes, parent: tuple[bytes, bytes]) -> None:
         """Delete a childless znode. The records come from `child` and `parent`."""
-        parent_path, old = parent
-        if not self.deferred or parent_path != self._parent_path:
-            self._defer_for(parent_path, old)
-        self.deferred += 1
+        self._defer(parent)
         self._deferred_deletes += 1
-        self._last_change = self.zxid
+        if self._undo is not None:
+            self._undo.kept_bytes += len(record)
+            self._undo.keep(self.store.put, path, record)
         self.store.delete(path)
         self.node_count -= 1
         self.data_bytes -= len(path) + znode.data_length_of(record)
@@ -229,7 +242,7 @@ class DataTree:
             self.delete_row(Table.DESCENDANTS, rows.path_key(path))  # left from before level 8
 
     def set_data(self, path: bytes, old: bytes, data: bytes) -> bytes:
-        """Replace the data of a node; return its Stat."""
+        """Replace a znode's data; return its Stat."""
         new, stat = znode.with_data(old, path, data, self.zxid, self.time_ms)
         self.replace(path, old, new)
         # Only the data changed its length.
@@ -240,13 +253,18 @@ class DataTree:
         return stat
 
     def set_acl(self, path: bytes, old: bytes, acl: bytes) -> bytes:
-        """Replace the ACL of a node; return its Stat."""
+        """Replace a znode's ACL; return its Stat."""
         new = znode.with_acl(old, path, acl)
         self.replace(path, old, new)
         return new[-STAT_SIZE:]
 
     def replace(self, path: bytes, old: bytes, new: bytes) -> None:
         """Put a record and update the digest, but none of the counters."""
+        undo = self._undo
+        if undo is not None and path not in undo.replaced:
+            undo.replaced.add(path)
+            undo.kept_bytes += len(old)
+            undo.keep(self.store.put, path, old)
         self.store.put(path, new)
         self.sum += checksum_of(new) - checksum_of(old)
 
@@ -289,9 +307,8 @@ class DataTree:
         else:
             self.quotas.remove(path)
             del self._quota_lengths[bisect_left(self._quota_lengths, len(path))]
-        store = self.store
-        if isinstance(store, UndoLog):
-            store.keep(self.limit, path, not is_limited)
+        if self._undo is not None:
+            self._undo.keep(self.limit, path, not is_limited)
 
     def nearest_quota(self, path: bytes) -> bytes | None:
         """Return the deepest path at or above this one that has a quota.
@@ -310,28 +327,28 @@ class DataTree:
 
     # Multi.
 
-    def begin(self) -> Savepoint:
-        """Start to record changes. Pass the result to `commit` or `roll_back`."""
-        assert not self.deferred, "what was before a multi is not revoked"
-        assert not self.usage, "the same"
+    def begin(self) -> UndoLog:
+        """Record all changes until `commit` or `roll_back`."""
+        assert not self.deferred, "a rollback would lose changes from before the multi"
+        assert not self.usage, "a rollback would lose usage from before the multi"
         self._enter_grandchildren()
-        store = self.store
-        log = UndoLog(store)
-        self.store = log
         counts = (self.node_count, self.ephemeral_count, self.data_bytes, self.sum)
-        return store, log, counts, dict(self._deeper_changes)
+        self._undo = undo = UndoLog(counts, dict(self._deeper_changes))
+        return undo
 
-    def commit(self, savepoint: Savepoint) -> None:
+    def commit(self) -> None:
         """Keep the changes since `begin`."""
-        self.store = savepoint[0]
+        self._undo = None
 
-    def roll_back(self, savepoint: Savepoint) -> None:
-        """Undo the changes since `begin`."""
-        self.store, log, counts, self._deeper_changes = savepoint
-        log.roll_back()
+    def roll_back(self, undo: UndoLog) -> None:
+        """Undo the changes since `begin`, the last one first."""
+        self._undo = None
+        for call, arguments in reversed(undo.calls):
+            call(*arguments)
+        self._deeper_changes = undo.deeper_changes
         self.usage = {}
         self._grandchildren = self.deferred = self._deferred_deletes = 0
-        self.node_count, self.ephemeral_count, self.data_bytes, self.sum = counts
+        self.node_count, self.ephemeral_count, self.data_bytes, self.sum = undo.counts
 
     # Rows.
 
@@ -342,8 +359,13 @@ class DataTree:
 
     def put_row(self, table: Table, key: bytes, value: bytes) -> None:
         """Create or replace a row."""
-        term = crc32(value, crc32(key, table))
+        term = rows.term_of(table, key, value)
         old = self.store.row(table, key)
+        if self._undo is not None:
+            if old is None:
+                self._undo.keep(self.store.delete_row, table, key)
+            else:
+                self._undo.keep(self.store.put_row, table, key, old)
         self.store.put_row(table, key, term.to_bytes(4, "big") + value)
         self.sum += term if old is None else term - checksum_of(old)
 
@@ -351,24 +373,25 @@ class DataTree:
         """Remove a row, if it is there."""
         old = self.store.row(table, key)
         if old is not None:
+            if self._undo is not None:
+                self._undo.keep(self.store.put_row, table, key, old)
             self.store.delete_row(table, key)
             self.sum -= checksum_of(old)
 
     def _list(self, path: bytes, record: bytes) -> None:
         """Index an ephemeral znode in EPHEMERALS, a childless container or TTL node in REAPABLE."""
         if record[KIND_AT] == _EPHEMERAL:
-            self.put_row(Table.EPHEMERALS, rows.ephemeral_key(znode.owner_of(record), path), path)
+            self.put_row(Table.EPHEMERALS, rows.listed_key(znode.owner_of(record), path), path)
             self.ephemeral_count += 1
         elif not znode.children_of(record):
-            self.put_row(Table.REAPABLE, rows.reapable_key(due_of(record), path), path)
+            self.put_row(Table.REAPABLE, rows.listed_key(due_of(record), path), path)
 
     def _unlist(self, path: bytes, record: bytes) -> None:
-        """Undo `_list` for this record."""
         if record[KIND_AT] == _EPHEMERAL:
-            self.delete_row(Table.EPHEMERALS, rows.ephemeral_key(znode.owner_of(record), path))
+            self.delete_row(Table.EPHEMERALS, rows.listed_key(znode.owner_of(record), path))
             self.ephemeral_count -= 1
         elif not znode.children_of(record):
-            self.delete_row(Table.REAPABLE, rows.reapable_key(due_of(record), path))
+            self.delete_row(Table.REAPABLE, rows.listed_key(due_of(record), path))
 
     def _count_deeper(self, parent: bytes, by: int) -> None:
         """Record that the number of a parent's children changed."""
@@ -387,7 +410,6 @@ class DataTree:
             self._grandchildren = 0
 
     def _save_deeper(self) -> None:
-        """Write the unsaved changes of DESCENDANTS."""
         self._enter_grandchildren()
         if not self._deeper_changes:
             return
@@ -418,14 +440,12 @@ class DataTree:
         return summed
 
     def _deeper(self, key: bytes) -> int:
-        """Return the count in DESCENDANTS under this key."""
         stored = self.row(Table.DESCENDANTS, key)
-        count: int = 0 if stored is None else _COUNT.unpack(stored)[0]
-        return count
+        return 0 if stored is None else read_i64_be(stored, 0)
 
 
 def counts_in(row: bytes) -> TreeState:
-    """Read the value of (META, "state")."""
+    """Decode the value of (META, "state")."""
     return TreeState(*_STATE.unpack(row))
 
 

@@ -148,9 +148,8 @@ class WatchTable:
 
     def __init__(self, budget_bytes: int = BUDGET_BYTES) -> None:
         self.count = 0
-        """The number of (path, watcher) pairs."""
+        """The number of (path, watcher) pairs; they cost `spent_bytes`."""
         self.spent_bytes = 0
-        """Their cost."""
         self.few_watchers = FEW_WATCHERS
         self._budget_bytes = budget_bytes
         self._by_watcher: dict[Hashable, _Watches] = {}
@@ -291,7 +290,7 @@ class WatchTable:
             group = WatcherGroup()
             if len(numbers) > self.few_watchers:
                 group.is_large = True
-                self._groups.setdefault(path, {})[event] = group  # until a watch is consumed
+                self._groups.setdefault(path, {})[event] = group  # kept until a watch is consumed
             for number in numbers:
                 own = self._by_number.get(number)
                 if own is not None and (heard := own.kinds[path] & _TRIGGERED_BY[event]):

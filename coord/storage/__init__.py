@@ -1,1 +1,1 @@
-"""LMDB, and nothing else touches it."""
+"""The log, the tree, snapshots and backups on disk. No other package uses LMDB."""

@@ -41,11 +41,10 @@ from coord.storage.archive_files import (
 from coord.storage.device import flush_file
 from coord.storage.environment import FOLDER_MODE, sync_folder, whole_file
 from coord.storage.errors import StorageError
-from coord.storage.folder import give_to_owner
+from coord.storage.folder import give_to_owner, locked
 
 FILE_BYTES: Final = 16 << 20
-"""A new log file begins after so many bytes, because tools that copy an archive copy whole
-files."""
+"""A new log file begins after so many bytes, because copying tools copy whole files."""
 
 
 class ArchiveError(StorageError):
@@ -68,12 +67,10 @@ class Trail:
         self._files = files
         self._backup = backup
         self.position = backup.position
-        """The position of the last entry so far."""
         ensemble = backup.summary.ensemble
         others = (number for number, place in files.places.items() if place[0] != ensemble)
         self._end = min((each for each in others if each > backup.number), default=sys.maxsize)
-        """The first backup of a later ensemble. Its entries might seem to follow, because not every
-        entry has a chain that can be checked."""
+        """The first backup of a later ensemble, whose entries might seem to follow this one's."""
         self._behind: list[Damage] = []
         """The damage found after the last entry so far, which may hide more entries."""
         self._ahead: list[tuple[int, Damage]] = []
@@ -123,26 +120,18 @@ class Trail:
         # A backup that bridges a gap has an empty log file. In an archive without receipts,
         # entries in that file are the only sign that an earlier file was truncated.
         last = end - 1 if end in files.receipts else end
-        causes = [
-            *(
-                each
-                for each in self._behind
-                if passed <= each.number < end and not each.is_torn_end
-            ),
-            *(each for number, each in files.unusable.items() if passed < number < end),
-            *(cause for number, cause in self._ahead if number <= last),
-        ]
+        causes = [x for x in self._behind if passed <= x.number < end and not x.is_torn_end]
+        causes += [each for number, each in files.unusable.items() if passed < number < end]
+        causes += [cause for number, cause in self._ahead if number <= last]
         return causes[0] if causes else None
 
 
 @attrs.frozen
 class Stretch:
-    """A period of which the archive has every moment."""
+    """A period of which the archive has every moment: from a backup to the entry at `end`."""
 
     since: KeptBackup
-    """The backup at its start."""
     end: LogPosition
-    """The position of its last entry."""
     until_ms: int
     """The time of its last write."""
     loss: Damage | None
@@ -187,12 +176,12 @@ class ArchiveWriter:
         """Continue an archive, or create it; raises StorageError and OSError."""
         folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         self.folder = folder
-        self._lock = _locked(folder)
+        in_use = ArchiveError(f"another process adds to {folder}")
+        self._lock = locked(os.open(folder, os.O_RDONLY | unix.O_DIRECTORY), in_use)
         self._file: BinaryIO | None = None
         self.position = ORIGIN
         """The position of the last entry in the archive."""
         self.newest: KeptBackup | None = None
-        """The newest backup; None before the first."""
         self.log_bytes = 0
         """The bytes of entries since that backup."""
         for unfinished in folder.glob(".*.backup.*"):
@@ -321,13 +310,3 @@ class ArchiveWriter:
             write_log_receipt(Path(self._file.name), self._file.tell())
             self._file.close()
             self._file = None
-
-
-def _locked(folder: Path) -> int:
-    lock = os.open(folder, os.O_RDONLY | unix.O_DIRECTORY)
-    try:
-        unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
-    except BlockingIOError:
-        os.close(lock)
-        raise ArchiveError(f"another process adds to {folder}") from None
-    return lock

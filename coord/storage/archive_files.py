@@ -70,12 +70,11 @@ class Damage:
 
 @attrs.frozen
 class KeptBackup:
-    """A backup in an archive."""
+    """A backup in an archive, and its position in the ensemble's log."""
 
     number: int
     summary: BackupSummary
     position: LogPosition
-    """Its place in the log of the ensemble."""
 
 
 class ArchiveFiles:

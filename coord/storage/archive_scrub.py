@@ -12,8 +12,7 @@ from coord.storage.backups import BackupError, read
 from coord.storage.device import drop_cached
 
 NEWEST_LOGS: Final = 2
-"""So many of the newest logs are reread often, because the ensemble can still resend their
-entries."""
+"""So many of the newest logs are reread often: the ensemble can still resend their entries."""
 BYTES_PER_S: Final = 1 << 20
 """Each of them is read at no more than this rate: a full one every 16 s."""
 READ_AGAIN_S: Final = 6 * 3600.0
@@ -22,10 +21,9 @@ READ_AGAIN_S: Final = 6 * 3600.0
 
 @attrs.frozen
 class _Reading:
-    """A file as it was when it was read."""
+    """A file as it was when it was read; a missing one has the size -1."""
 
     size: int
-    """-1 for a missing file."""
     changed_ns: int
     read_s: float
 

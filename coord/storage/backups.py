@@ -52,14 +52,11 @@ class BackupError(StorageError):
 
 @frozen
 class BackupSummary:
-    """The first line of a backup."""
+    """The first line of a backup: the state after `zxid`, as `coord status` shows it."""
 
     zxid: int
-    """The last operation in the backup."""
     digest: str
-    """What `coord status` shows for that state."""
     ensemble: str
-    """The ensemble's number."""
     taken_ms: int
     """When it was taken, in milliseconds since 1970; no change in it is later."""
     znodes: int
@@ -73,7 +70,6 @@ class Backup:
     """Yields the pieces of a backup file. Close it if it is not read to its end."""
 
     def __init__(self, summary: BackupSummary, export: SnapshotReader) -> None:
-        """Use `begin`."""
         self.summary = summary
         self._export = export
         text = json.dumps(attrs.asdict(summary)).encode()
@@ -118,7 +114,7 @@ class Backup:
         bare = attrs.evolve(configuration, settings=settings[4:-4], follows=b"")
         checkpoint = Checkpoint(checkpoint.position, bare.encode())
         rows_sent = {_SETTINGS_ROW: settings}
-        export = SnapshotReader(view, tree.file, checkpoint, monotonic, rows_sent, look)
+        export = SnapshotReader(view, checkpoint, monotonic, rows_sent, look)
         return cls(summary, export)
 
     def __iter__(self) -> "Backup":
@@ -152,7 +148,7 @@ class BackupReader(ChunkReader):
     @property
     def summary(self) -> BackupSummary:
         """The summary; known after the first piece."""
-        assert self._summary is not None, "nothing has come"
+        assert self._summary is not None, "no piece was read"
         return self._summary
 
     def take(self, chunk: bytes) -> tuple[Records, Records]:

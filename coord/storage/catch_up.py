@@ -12,17 +12,15 @@ from coord.storage.tree import TreeStore
 
 LOOK_S: Final = 1.0
 READ_BYTES: Final = 4 << 20
-"""How much of the log is read at once."""
 
 
 class AppliedState:
-    """A tree with entries applied to it, which stay in memory until `flush`."""
+    """A tree with the entries up to `point` applied, which stay in memory until `flush`."""
 
     def __init__(self, tree: TreeStore) -> None:
         self._tree = tree
         self.machine = StateMachine(tree)
         self.point = tree.point
-        """The last entry that was applied."""
         self.configuration = tree.configuration
         """The encoded configuration at that entry."""
 

@@ -43,7 +43,6 @@ FOLDER_MODE: Final = 0o700
 """The mode of new folders: only the owner may read the data."""
 
 DATA: Final = "data.mdb"
-"""The file in the folder of an environment."""
 LOG: Final = "log"
 """The log's folder within the data folder; it may be a separate volume."""
 
@@ -95,7 +94,6 @@ def map_bytes_for(file: Path, wanted: int) -> int:
 
 
 def _is_free(size: int) -> bool:
-    """Tell whether an address range of this size is free."""
     flags = unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
     try:
         mmap.mmap(-1, size, flags=flags, prot=unix.PROT_READ).close()  # type: ignore[call-arg,unused-ignore]
@@ -238,42 +236,25 @@ def free_bytes(path: Path) -> int:
         return _ROOM_BYTES_MIN  # unknown: do not claim that the disk is full
 
 
-def _lengthen(file: Path, length: int, length_max: int, damage: type[Damaged]) -> None:
-    """Extend a truncated file to its recorded length (rule 4)."""
-    if length > length_max:
-        raise damage(f"{file} is damaged: it cannot have {length} bytes")
-    try:
-        if file.stat().st_size < length:
-            os.truncate(file, length)
-    except OSError as error:
-        raise StorageFailed(f"cannot lengthen {file}: {error.strerror}") from error
-
-
 class Environment:
     """One LMDB environment and its named databases."""
 
-    def __init__(self, path: Path, environment: lmdb.Environment, damage: type[Damaged]) -> None:
-        """Use `open`."""
-        self.path = path
-        self._damage = damage
-        self.is_closed = False
-        self._lmdb = environment
-        self.page_bytes = int(environment.stat()["psize"])
-
-    @classmethod
-    def open(
-        cls, path: Path, *, map_bytes: int, locked: bool, durable: bool, damage: type[Damaged]
-    ) -> "Environment":
+    def __init__(
+        self, path: Path, *, map_bytes: int, locked: bool, durable: bool, damage: type[Damaged]
+    ) -> None:
         """Open or create an environment.
 
         With `locked`, LMDB tracks readers: a read transaction may live for any time, and a write
         transaction must end in the thread that began it. Without, any thread may end it, but a read
         transaction survives only one commit. With `durable`, each commit flushes.
         """
+        self.path = path
+        self._damage = damage
+        self.is_closed = False
         try:
             path.mkdir(FOLDER_MODE, exist_ok=True)
             map_bytes = map_bytes_for(path / DATA, map_bytes)
-            environment = lmdb.open(
+            self._lmdb: lmdb.Environment = lmdb.open(
                 str(path),
                 map_size=map_bytes,
                 mode=FOLDER_MODE,  # files get it without the execute bit
@@ -287,19 +268,27 @@ class Environment:
                 meminit=True,
                 **_format(),
             )
-        except _DAMAGE as error:
-            raise damage(f"{path} is damaged: {error}") from error
         except lmdb.Error as error:
-            raise failure(error, path) from error
+            raise self.failure(error) from error
         except OSError as error:
             raise StorageFailed(f"cannot open {path}: {error.strerror}") from error
-        opened = cls(path, environment, damage)
+        self.page_bytes = int(self._lmdb.stat()["psize"])
         try:
-            _lengthen(path / DATA, opened.pages_used * opened.page_bytes, map_bytes, damage)
+            self._lengthen(map_bytes)
         except BaseException:
-            opened.close()
+            self.close()
             raise
-        return opened
+
+    def _lengthen(self, length_max: int) -> None:
+        """Extend a truncated file to its recorded length (rule 4)."""
+        file, length = self.path / DATA, self.pages_used * self.page_bytes
+        if length > length_max:
+            raise self._damage(f"{file} is damaged: it cannot have {length} bytes")
+        try:
+            if file.stat().st_size < length:
+                os.truncate(file, length)
+        except OSError as error:
+            raise StorageFailed(f"cannot lengthen {file}: {error.strerror}") from error
 
     def database(self, name: bytes) -> Database:
         """Open or create a named database. No write transaction may be open."""

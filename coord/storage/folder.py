@@ -15,12 +15,11 @@ from typing import Final
 from coord import unix
 from coord.lazy import lazy_pattern
 from coord.storage.environment import DATA, FOLDER_MODE, LOG, sync_folder, whole_file
-from coord.storage.errors import DataFolderError, StorageFailed
+from coord.storage.errors import DataFolderError, StorageError, StorageFailed
 from coord.storage.write_ahead import AHEAD
 
 FORMAT: Final = 2
-"""The newest layout; a folder with a higher number is refused. Format 2 adds the write-ahead file,
-which the first release would ignore."""
+"""The newest layout; a higher number is refused. Format 2 adds the write-ahead file."""
 _FIRST_FORMAT: Final = 1
 
 LOCK: Final = "lock"
@@ -41,31 +40,26 @@ _OF_ZOOKEEPER: Final = "version-2"
 class DataFolder:
     """An open data folder, locked for this process."""
 
-    def __init__(self, path: Path, replica_id: int, layout: int, lock: int) -> None:
+    def __init__(self, path: Path, replica_id: int) -> None:
+        """Create the folder if needed, lock it, and check its identity."""
         self.path = path
         self.replica_id = replica_id
         self.log_path = path / LOG
-        self._format = layout
-        self._lock = lock
-        self._opened = path.stat()
-
-    @classmethod
-    def open(cls, path: Path, replica_id: int) -> "DataFolder":
-        """Create the folder if needed, lock it, and check its identity."""
         with _usable(path):
             if not path.exists():
                 path.mkdir(FOLDER_MODE, parents=True)
                 sync_folder(path.parent)
             _refuse_foreign(path, replica_id)
-            lock = _locked(path)
+            in_use = DataFolderError(f"The data folder {path} is in use by another process.")
+            self._lock = locked(os.open(path / LOCK, os.O_RDWR | os.O_CREAT, 0o600), in_use)
         try:
             with _usable(path):
                 _require_writable(path)
-            layout = _claim(path, replica_id)
+            self._format = _claim(path, replica_id)
         except BaseException:
-            os.close(lock)
+            self.close()
             raise
-        return cls(path, replica_id, layout, lock)
+        self._opened = path.stat()
 
     def bring_up_to_date(self) -> None:
         """Raise the folder's format to the newest, which older releases refuse."""
@@ -198,21 +192,17 @@ def _number(tree: str) -> int:
     return int(tree.partition(".")[2])
 
 
-def _locked(path: Path) -> int:
-    lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
+def locked(descriptor: int, refusal: StorageError) -> int:
+    """Lock an open file and return it. If another process holds it, close it and raise."""
     try:
-        unix.flock(lock, unix.LOCK_EX | unix.LOCK_NB)
-    except BlockingIOError:
-        os.close(lock)
-        raise DataFolderError(f"The data folder {path} is in use by another process.") from None
-    except BaseException:
-        os.close(lock)
-        raise
-    return lock
+        unix.flock(descriptor, unix.LOCK_EX | unix.LOCK_NB)
+    except OSError as error:
+        os.close(descriptor)
+        raise (refusal if isinstance(error, BlockingIOError) else error) from None
+    return descriptor
 
 
 def _refuse_foreign(path: Path, replica_id: int) -> None:
-    """Refuse a folder that is not empty and has no identity."""
     foreign = _contents(path) - {LOCK, _IDENTITY_UNFINISHED}
     if foreign == {LOG} and (path / LOG).is_dir() and not _contents(path / LOG):
         return  # a new volume for the log; there is no tree, so no log was lost
@@ -236,7 +226,6 @@ def _refuse_foreign(path: Path, replica_id: int) -> None:
 
 
 def _contents(path: Path) -> set[str]:
-    """Return the names in a folder, except those that a new volume has."""
     return {entry.name for entry in path.iterdir() if not _OF_NEW_VOLUME.fullmatch(entry.name)}
 
 

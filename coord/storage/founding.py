@@ -57,12 +57,10 @@ KEPT: Final = "before-rescue"
 
 @frozen
 class NewEnsemble:
-    """The ensemble to found."""
+    """The ensemble to found: the replica that owns the data folder, and all intended members."""
 
     replica: int
-    """The replica that owns the data folder."""
     members: tuple[EnsembleMember, ...]
-    """All intended members."""
     super_digest: str | None
     """The super user's digest; None keeps the state's."""
     ttl: bool = False

@@ -26,8 +26,7 @@ could read half a meta page.
 import os
 from collections import deque
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, suppress
-from pathlib import Path
+from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -35,7 +34,7 @@ import lmdb
 
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import HardState, LogEntry, LogPosition, follows, position_after
-from coord.frozen import record
+from coord.frozen import define
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.environment import Database, Environment, Transaction, reading, sync_folder
@@ -43,8 +42,6 @@ from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, Storage
 from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
 
-MAP_BYTES: Final = 1 << 38
-"""Reserved address space; the log is trimmed long before it is used up."""
 REASON_BYTES_MAX: Final = 500
 """Limits the reason for distrusting a tree, so that the log's small records fit into one page."""
 TRIM_MAX: Final = 200
@@ -53,7 +50,7 @@ TRIM_MAX: Final = 200
 _index: Final = records.INDEX.pack
 
 
-@record
+@define
 class _State:
     """Everything in the log but its entries. The properties of `DurableLog` explain the fields."""
 
@@ -63,20 +60,6 @@ class _State:
     tree: str | None
     distrust: str
     configuration: bytes
-
-
-@record
-class RecoveredLog:
-    """What `recovery` has found in the log's files."""
-
-    transaction: int
-    """LMDB's newest, which is flushed; 0 in a new folder."""
-    marked_frames: int
-    """How many frames after that transaction the flush mark covers."""
-    frames: list[Frame]
-    """The frames to replay, in order."""
-    damaged_frames: int
-    """How many flushed frames are missing among them."""
 
 
 def _append(transaction: Transaction, database: Database, entries: Iterable[LogEntry]) -> None:
@@ -94,17 +77,19 @@ class DurableLog:
     the loop's thread. Those that write a transaction need all commits to have ended.
     """
 
-    def __init__(self, environment: Environment, mark: FlushMark, found: RecoveredLog) -> None:
-        """Write the transaction of this start. Use `recovery.open_log`."""
+    def __init__(
+        self, environment: Environment, mark: FlushMark, frames: list[Frame], damaged_frames: int
+    ) -> None:
+        """Replay the frames in the transaction of this start. Use `recovery.open_log`."""
         self._environment = environment
         self._mark = mark
-        self.damaged_frames = found.damaged_frames
+        self.damaged_frames = damaged_frames
+        """How many flushed frames were missing among them."""
         # In a new folder each of these calls is a transaction, while the flush mark is still 0.
         self._values = environment.database(b"state")
         self._entries = environment.database(b"entries")
         self._reader = environment.read()
         self._state = self._stored_state()
-        """What readers see."""
         self._hidden_last = 0
         """The last entry on disk if entries are hidden (rule 5); else 0."""
 
@@ -122,8 +107,8 @@ class DurableLog:
         """Whether small writes go to the write-ahead file."""
         cycle = Cycle(self._reader.id(), os.urandom(SECRET_BYTES))
         self._ahead = WriteAhead(environment.path, cycle)
-        self._states_ahead: deque[_State] = deque()
-        """The state after each frame in flight."""
+        self._ends_ahead: deque[tuple[HardState, int]] = deque()
+        """The hard state and the last index after each frame in flight."""
         self._marked = cycle.number, 0
         """The flush mark as last written."""
 
@@ -131,23 +116,7 @@ class DurableLog:
         """Random and positive. It tells a wiped disk from the old one."""
         self.start = records.next_start(self._number(b"start"))
         """The number of this start; higher than any start of a folder that this one replaces."""
-        self._write_start(found.frames)
-
-    @classmethod
-    def open(cls, path: Path, found: RecoveredLog) -> "DurableLog":
-        """Open or create the recovered log."""
-        with ExitStack() as closed_on_failure:
-            mark = FlushMark(path)
-            closed_on_failure.callback(mark.close)
-            mark.write_durably(found.transaction, found.marked_frames)
-            sync_folder(path)
-            environment = Environment.open(
-                path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedLog
-            )
-            closed_on_failure.callback(environment.close)
-            log = cls(environment, mark, found)
-            closed_on_failure.pop_all()
-        return log
+        self._write_start(frames)
 
     @property
     def hard(self) -> HardState:
@@ -201,7 +170,7 @@ class DurableLog:
     @property
     def under_way(self) -> int:
         """How many writes are staged and not yet visible."""
-        return len(self._states_ahead) + (self._transaction is not None)
+        return len(self._ends_ahead) + (self._transaction is not None)
 
     def stage(
         self, persists: Sequence[Persist], trim_to: int | None = None, configuration: bytes = b""
@@ -254,7 +223,7 @@ class DurableLog:
             self._ahead.follow(self._transaction_number)
             self._state, self._is_committed = self._next_state, False
         while self._ahead.finish():
-            self._state = self._states_ahead.popleft()
+            self._state.hard, self._state.last_index = self._ends_ahead.popleft()
 
     def note(self) -> None:
         """Update the flush mark. Call it after the acknowledgements have been sent."""
@@ -271,17 +240,15 @@ class DurableLog:
     def name_tree(self, name: str) -> None:
         """Record durably which tree is valid."""
         transaction = self._begin()
-        self._put(transaction, b"tree", name.encode())
-        self._put(transaction, b"distrust", b"")
-        self._next_state = attrs.evolve(self._next_state, tree=name, distrust="")
+        self._put_tree(transaction, name)
         self._complete(transaction)
 
     def distrust_tree(self, reason: str, configuration: bytes) -> None:
         """Record durably that the tree must not be used, until another one is named."""
         transaction = self._begin()
         self._put(transaction, b"distrust", reason.encode()[:REASON_BYTES_MAX])
-        self._keep_configuration(transaction, configuration)
-        self._next_state = attrs.evolve(self._next_state, distrust=reason)
+        self._put_configuration(transaction, configuration)
+        self._next_state.distrust = reason
         self._complete(transaction)
 
     def outrun(self, start: int) -> None:
@@ -320,8 +287,7 @@ class DurableLog:
     def forget(self, point: LogPosition, configuration: bytes) -> None:
         """Trim all entries up to a position at once, damaged or not. The tree has applied them."""
         transaction = self._begin()
-        self._drop(transaction, point)
-        self._keep_configuration(transaction, configuration)
+        self._drop(transaction, point, configuration)
         self._complete(transaction)
 
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
@@ -369,17 +335,15 @@ class DurableLog:
                     _append(transaction, self._entries, [entries[index]])
                 else:  # it was in a damaged frame; an empty value reads as a damaged entry
                     transaction.put(_index(index), b"", db=self._entries)
-        self._next_state = attrs.evolve(self._state, hard=hard, last_index=last)
+        self._next_state.hard, self._next_state.last_index = hard, last
         sync_folder(self._environment.path)  # before the flush mark vouches for a new file
         sync_folder(self._environment.path.parent)
         self._complete(transaction)
 
     def _stage_ahead(self, persists: Sequence[Persist]) -> bool:
-        """Stage the write as a frame, if it can be one."""
         if self._transaction is not None or self._hidden_last or not persists:
             return False
-        state = self._states_ahead[-1] if self._states_ahead else self._state
-        hard = state.hard
+        hard, last = self._ends_ahead[-1] if self._ends_ahead else (self.hard, self.last_index)
         entries: list[LogEntry] = []
         for persist in persists:
             if persist.snapshot is not None or persist.truncate_after is not None:
@@ -388,11 +352,9 @@ class DurableLog:
             entries += persist.entries
         if not self._ahead.stage(hard, entries):
             return False
-        last = state.last_index + len(entries)
+        last += len(entries)
         assert not entries or entries[-1].index == last, "entries would leave a gap"
-        self._states_ahead.append(
-            _State(hard, state.base, last, state.tree, state.distrust, state.configuration)
-        )
+        self._ends_ahead.append((hard, last))
         return True
 
     def _finish_all(self) -> None:
@@ -400,12 +362,12 @@ class DurableLog:
         self.finish()
         self.note()
         if self.under_way:
-            raise StorageFailed(f"the last write in {self._environment.path} did not end well")
+            raise StorageFailed(f"the last write in {self._environment.path} has failed")
 
     def _begin(self) -> Transaction:
         """Begin the next transaction, and put the entries of all frames into it."""
         self._finish_all()
-        self._next_state = self._state
+        self._next_state = attrs.evolve(self._state)
         self._transaction = transaction = self._environment.write()
         self._transaction_number = transaction.id()
         if self._ahead.entries:
@@ -419,52 +381,38 @@ class DurableLog:
         self._finish_all()
 
     def _hide(self, index: int) -> int:
-        assert self._transaction is None, "looked at before anything is written"
+        assert self._transaction is None, "entries are checked before anything is written"
         self._hidden_last = self.last_index
-        self._state = attrs.evolve(self._state, last_index=index - 1)
+        self._state.last_index = index - 1
         return index
 
-    def _drop_hidden(self, transaction: Transaction) -> None:
-        for index in range(self._next_state.last_index + 1, self._hidden_last + 1):
-            transaction.delete(_index(index), db=self._entries)
-        self._hidden_last = 0
-
     def _put_persist(self, transaction: Transaction, persist: Persist) -> None:
+        state = self._next_state
         has_cut = persist.snapshot is not None or persist.truncate_after is not None
         ends_earlier = persist.hard is not None and persist.hard.reach.index < self._hidden_last
         if self._hidden_last and (persist.entries or has_cut or ends_earlier):
-            self._drop_hidden(transaction)
-        state = self._next_state
+            self._delete(transaction, state.last_index, self._hidden_last)
+            self._hidden_last = 0
         if persist.snapshot is not None:
-            state = self._replace_all(transaction, persist.snapshot)
+            self._put_snapshot(transaction, persist.snapshot)
         last = state.last_index
         if persist.truncate_after is not None:
             assert state.base.index <= persist.truncate_after, "cannot cut below the base"
-            for index in range(persist.truncate_after + 1, last + 1):
-                transaction.delete(_index(index), db=self._entries)
+            self._delete(transaction, persist.truncate_after, last)
             last = min(last, persist.truncate_after)
         if persist.entries:
             first, last = last + 1, last + len(persist.entries)
             has_gap = persist.entries[0].index != first or persist.entries[-1].index != last
             assert not has_gap, f"entries would leave a gap at {first}"
             _append(transaction, self._entries, persist.entries)
-        hard = persist.hard or state.hard
-        # On the path of every write: `attrs.evolve` would take longer than all the rest.
-        self._next_state = _State(
-            hard, state.base, last, state.tree, state.distrust, state.configuration
-        )
+        state.hard, state.last_index = persist.hard or state.hard, last
 
-    def _replace_all(self, transaction: Transaction, snapshot: InstalledSnapshot) -> _State:
-        """Drop all entries, and name the snapshot's tree."""
-        base = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
+    def _put_snapshot(self, transaction: Transaction, snapshot: InstalledSnapshot) -> None:
         transaction.drop(self._entries, delete=False)
-        self._put(transaction, b"base", records.packed_point(base))
-        self._put(transaction, b"tree", snapshot.name.encode())
-        self._put(transaction, b"distrust", b"")
-        self._keep_configuration(transaction, snapshot.configuration.encode())
-        return attrs.evolve(
-            self._next_state, base=base, last_index=base.index, tree=snapshot.name, distrust=""
-        )
+        self._next_state.last_index = snapshot.index
+        self._put_base(transaction, LogPosition(snapshot.index, snapshot.epoch, snapshot.chain))
+        self._put_tree(transaction, snapshot.name)
+        self._put_configuration(transaction, snapshot.configuration.encode())
 
     def _trim(self, transaction: Transaction, trim_to: int, configuration: bytes) -> None:
         """Trim a bounded number of entries, and more if needed to end on an intact one.
@@ -477,20 +425,31 @@ class DurableLog:
         for index in range(min(end, base + TRIM_MAX + len(self._ahead.entries)), end + 1):
             with suppress(DamagedEntry):
                 last = self._read_one(transaction, index)
-                self._drop(transaction, position_after(last))
-                self._keep_configuration(transaction, configuration)
+                self._drop(transaction, position_after(last), configuration)
                 return
 
-    def _drop(self, transaction: Transaction, base: LogPosition) -> None:
-        for index in range(self._next_state.base.index + 1, base.index + 1):
-            transaction.delete(_index(index), db=self._entries)
-        self._put(transaction, b"base", records.packed_point(base))
-        self._next_state = attrs.evolve(self._next_state, base=base)
+    def _drop(self, transaction: Transaction, base: LogPosition, configuration: bytes) -> None:
+        self._delete(transaction, self._next_state.base.index, base.index)
+        self._put_base(transaction, base)
+        self._put_configuration(transaction, configuration)
 
-    def _keep_configuration(self, transaction: Transaction, configuration: bytes) -> None:
+    def _delete(self, transaction: Transaction, after: int, last: int) -> None:
+        for index in range(after + 1, last + 1):
+            transaction.delete(_index(index), db=self._entries)
+
+    def _put_base(self, transaction: Transaction, base: LogPosition) -> None:
+        self._put(transaction, b"base", records.packed_point(base))
+        self._next_state.base = base
+
+    def _put_tree(self, transaction: Transaction, name: str) -> None:
+        self._put(transaction, b"tree", name.encode())
+        self._put(transaction, b"distrust", b"")
+        self._next_state.tree, self._next_state.distrust = name, ""
+
+    def _put_configuration(self, transaction: Transaction, configuration: bytes) -> None:
         if configuration and configuration != self._next_state.configuration:
             self._put(transaction, b"configuration", configuration)
-            self._next_state = attrs.evolve(self._next_state, configuration=configuration)
+            self._next_state.configuration = configuration
 
     def _put_hard(self, transaction: Transaction) -> None:
         hard = self._next_state.hard
@@ -514,7 +473,6 @@ class DurableLog:
         return entry
 
     def _value(self, name: bytes) -> bytes | None:
-        """Return a record without its checksum; None if it was never written."""
         with reading("log", DamagedLog):
             stored = self._reader.get(name, db=self._values)
         value = None if stored is None else verified(name, stored)

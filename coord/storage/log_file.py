@@ -30,7 +30,6 @@ from coord.storage.pages import (
 )
 
 FLUSHED: Final = "flushed"
-"""The file with the flush mark."""
 LARGE_BYTES: Final = 1900
 """LMDB puts a value that is a little longer than this on overflow pages."""
 

@@ -57,7 +57,6 @@ def _write_place(packed: BytesWriter, place: LogPosition) -> None:
 
 
 def _signed(chain: int) -> int:
-    """Reinterpret an unsigned 64-bit number as signed."""
     return chain if chain < 1 << 63 else chain - (1 << 64)
 
 

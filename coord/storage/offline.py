@@ -56,7 +56,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
             raise DataFolderError(
-                f"of nothing in {path} alone is it known whether it was acknowledged: take the"
+                f"{path} alone does not show that any of its entries was acknowledged: take the"
                 " backup of another replica, or of the ensemble when it serves"
             )
         elif hard.commit_index < last:
@@ -77,7 +77,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
 
 def _backup_of(tree: TreeStore) -> Iterator[Backup]:
     backup = Backup.begin(tree, time.time_ns() // 1_000_000)
-    assert backup is not None, "all was looked at and flushed"
+    assert backup is not None, "the tree is scrubbed and has a checkpoint"
     yield backup
     backup.close()
 
@@ -85,7 +85,8 @@ def _backup_of(tree: TreeStore) -> Iterator[Backup]:
 @contextmanager
 def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
     """Open the only tree of a folder whose log is unusable; else raise DamagedLog."""
-    folder, nothing = DataFolder.open(path, replica_of(path)), f"{fault}. No tree surely counts"
+    folder = DataFolder(path, replica_of(path))
+    nothing = f"{fault}. No tree is known to be valid without the log"
     try:
         trees = folder.trees()
         if len(trees) != 1:

@@ -59,17 +59,14 @@ class Broken(Exception):  # noqa: N818 - never leaves this package
 
 @frozen
 class BTree:
-    """LMDB's record of one B-tree."""
+    """LMDB's record of one B-tree. Only the free list's tree holds the page size."""
 
     page_bytes: int
-    """The page size; only the free list's tree holds it."""
     flags: int
     depth: int
-    """The number of levels; 0 if the tree is empty."""
     branches: int
     leaves: int
     overflow: int
-    """The number of overflow pages, which hold large values."""
     items: int
     root: int
 
@@ -117,7 +114,6 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
 
 
 def _tree_at(data: mmap.mmap, at: int) -> BTree:
-    """Decode the record of a B-tree."""
     return BTree(*TREE.unpack_from(data, at))
 
 
@@ -126,12 +122,11 @@ _ITEMS_AT_ONCE: Final = 16
 
 
 class Item(NamedTuple):
-    """A key and where its value lies in the file."""
+    """A key, and the offset and size of its value in the file."""
 
     key: bytes
     flags: int
     start: int
-    """Offset of the value."""
     size: int
 
 
@@ -276,7 +271,6 @@ class PageChecker:
         return Item(key, flags, at, size)
 
     def _take_run(self, first: int, count: int) -> None:
-        """Check and mark a run of overflow pages."""
         start = first * self._page_bytes
         if start + count * self._page_bytes > len(self._data):
             raise Broken("a value lies outside")
@@ -338,8 +332,7 @@ def _unsigned(page: bytes, at: int) -> int:
 
 
 _BRANCHES_MAX: Final = 2000
-"""How many branch pages are cached, at 12 KB each: enough for two million znodes. With a smaller
-cache, nearly every lookup would read a page again."""
+"""How many branch pages are cached, at 12 KB each: enough for two million znodes."""
 
 
 class Scrub:

@@ -7,7 +7,7 @@ have been acknowledged, so it is never dropped. Without such a proof it is *torn
 
 import shlex
 import struct
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
@@ -15,15 +15,23 @@ import attrs
 
 from coord.consensus.log import position_after
 from coord.storage import write_ahead
-from coord.storage.environment import DATA, FOLDER_MODE, refuse_other_formats
+from coord.storage.environment import (
+    DATA,
+    FOLDER_MODE,
+    Environment,
+    refuse_other_formats,
+    sync_folder,
+)
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, LostLog
 from coord.storage.folder import DataFolder
-from coord.storage.log import DurableLog, RecoveredLog
-from coord.storage.log_file import LogFile, read_mark, writing_to
+from coord.storage.log import DurableLog
+from coord.storage.log_file import FlushMark, LogFile, read_mark, writing_to
 from coord.storage.pages import Broken, MetaPage
 from coord.storage.tree import TreeStore
 from coord.storage.write_ahead import AHEAD, Cycle, Frame
 
+MAP_BYTES: Final = 1 << 38
+"""Reserved address space; the log is trimmed long before it is used up."""
 _ALL_FLUSHED: Final = (1 << 64) - 1
 """Stands in for a missing mark. The first release wrote none, and left no torn transaction."""
 
@@ -64,17 +72,27 @@ def open_log(path: Path) -> DurableLog:
                 file.unlink(missing_ok=True)
             if not _is_empty(file):
                 ahead = write_ahead.read_file(path)
-                with closing(LogFile(file)) as log:
-                    number = _choose_transaction(log, max(marked, write_ahead.proven_in(ahead)))
+                with closing(LogFile(file)) as found:
+                    number = _choose_transaction(found, max(marked, write_ahead.proven_in(ahead)))
                     if number:
-                        frames = write_ahead.frames_in(ahead, Cycle(number, log.secret()))
+                        frames = write_ahead.frames_in(ahead, Cycle(number, found.secret()))
             if not number:
                 (path / AHEAD).unlink(missing_ok=True)
     except (Broken, struct.error) as broken:
         raise DamagedLog(f"{file} is damaged: {broken}") from None
     marked_frames = marked_frames if number == marked else 0
     chosen, damaged = _choose_frames(path, frames, marked_frames)
-    return DurableLog.open(path, RecoveredLog(number, marked_frames, chosen, damaged))
+    with ExitStack() as closed_on_failure:
+        mark = closed_on_failure.enter_context(closing(FlushMark(path)))
+        mark.write_durably(number, marked_frames)
+        sync_folder(path)
+        environment = Environment(
+            path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedLog
+        )
+        closed_on_failure.callback(environment.close)
+        log = DurableLog(environment, mark, chosen, damaged)
+        closed_on_failure.pop_all()
+    return log
 
 
 def _choose_transaction(file: LogFile, flushed: int) -> int:

@@ -22,8 +22,7 @@ from coord.storage.tree import TreeStore
 FLUSHED_BYTES: Final = 64 << 20
 """A checkpoint is written when the memtable exceeds this."""
 CLOCKS_APART_MS: Final = 10_000
-"""Entry times go back by less than this when the leader changes, and by more if a clock was
-wrong."""
+"""Entry times go back by less than this when the leader changes. More means a wrong clock."""
 NEAR_MS: Final = 3_600_000
 """If times go back to within this of the wanted time, they may have passed it twice."""
 WRONG_CLOCK: Final = (
@@ -85,7 +84,6 @@ class Replay:
             raise ArchiveError(f"{folder} has no state that is so old: see `coord backup check`")
         self._backup = self._first_of(older)
         self.path = files.path(self._backup.number, "backup")
-        """The chosen backup's file."""
         number, ensemble = self._backup.number, self._backup.summary.ensemble
         following = next((each for each in backups if each.number > number), None)
         self.passed_over = [each for each in files.unusable.values() if each.number > number]

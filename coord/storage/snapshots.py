@@ -28,7 +28,7 @@ from coord.storage.checksum import verified
 from coord.storage.environment import FOLDER_MODE, LOG, Database, Environment, free_bytes, reading
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
 from coord.storage.tree import MAP_BYTES, TreeStore
-from coord.storage.tree_file import Checkpoint, SharedTransaction, TreeFile, record_in
+from coord.storage.tree_file import Checkpoint, TreeFile, TreeView, record_in
 
 FORMAT: Final = 1
 """The version of the chunks; any other is refused."""
@@ -37,8 +37,7 @@ CHUNK_BYTES: Final = 128 << 10
 IDLE_SECONDS_MAX: Final = 300.0
 """The longest pause between two chunks."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
-"""The receiver flushes after so many bytes. Else the last flush could take minutes, and look like a
-disk that hangs."""
+"""The receiver flushes after so many bytes, or its last flush could look like a hanging disk."""
 ROOM_SHARE: Final = 10
 """A transfer leaves a tenth of the space that was free at its start."""
 ROOM_BYTES: Final = 1 << 30
@@ -52,6 +51,13 @@ class _Kind(IntEnum):
     END = 3
 
 
+_NEXT_KINDS: Final[dict[_Kind | None, tuple[_Kind, ...]]] = {
+    None: (_Kind.HEAD,),
+    _Kind.HEAD: (_Kind.NODES, _Kind.ROWS, _Kind.END),
+    _Kind.NODES: (_Kind.NODES, _Kind.ROWS, _Kind.END),
+    _Kind.ROWS: (_Kind.ROWS, _Kind.END),
+    _Kind.END: (),
+}
 _FRAME: Final = Struct("<IIB")
 _NUMBER_AT: Final = 4
 _FORMAT: Final = Struct("<H")
@@ -64,8 +70,7 @@ class SnapshotReader:
 
     def __init__(
         self,
-        view: SharedTransaction,
-        file: TreeFile,
+        view: TreeView,
         checkpoint: Checkpoint,
         clock: Callable[[], float],
         replaced: Mapping[bytes, bytes],
@@ -80,10 +85,10 @@ class SnapshotReader:
         self._replaced = replaced
         self._look = look
         self._view = view
-        self._file = file
+        self._file = view.file
         self._clock = clock
         self._asked_s = clock()
-        room = _free_bytes(file.environment)
+        room = _free_bytes(view.file.environment)
         self._room_min = max(room // ROOM_SHARE, min(room // 2, ROOM_BYTES))
         self._number = 0
         self._counts = [0, 0]
@@ -98,10 +103,7 @@ class SnapshotReader:
     ) -> "SnapshotReader | None":
         """Export the tree's last checkpoint; None while the tree cannot be shared yet."""
         shared = tree.share()
-        if shared is None:
-            return None
-        view, checkpoint = shared
-        return cls(view, tree.file, checkpoint, clock, {})
+        return None if shared is None else cls(*shared, clock, {})
 
     def __iter__(self) -> Self:
         return self
@@ -217,7 +219,6 @@ class ChunkReader:
         return ([], found) if kind is _Kind.ROWS else (found, [])
 
     def _opened(self, chunk: bytes) -> tuple[_Kind, bytes]:
-        """Check a chunk's header; return its kind and body."""
         if len(chunk) < _FRAME.size:
             raise SnapshotError("a chunk is too short")
         checksum, number, kind = _FRAME.unpack_from(chunk)
@@ -226,7 +227,7 @@ class ChunkReader:
         if number != self._next_number:
             raise SnapshotError(f"chunk {number} came where {self._next_number} was due")
         if kind not in _NEXT_KINDS[self._kind]:
-            raise SnapshotError(f"chunk {number} is of a kind that cannot stand there")
+            raise SnapshotError(f"chunk {number} is of a kind that cannot come next")
         return _Kind(kind), chunk[_FRAME.size :]
 
 
@@ -238,7 +239,7 @@ class SnapshotWriter(ChunkReader):
         super().__init__()
         path.mkdir(FOLDER_MODE)
         # Nothing needs to be durable before `finish`: the log does not name this tree yet.
-        self._environment = Environment.open(
+        self._environment = Environment(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree
         )
         self._file = TreeFile(self._environment)
@@ -254,9 +255,10 @@ class SnapshotWriter(ChunkReader):
 
     def put(self, nodes: Records, rows: Records) -> None:
         """Store verified records; raise SnapshotError if they are out of order."""
-        for database, records in ((self._file.nodes, nodes), (self._file.rows, rows)):
-            if records:
-                self._put(database, records)
+        if nodes:
+            self._put(self._file.nodes, nodes)
+        if rows:
+            self._put(self._file.rows, rows)
 
     def finish(self, checkpoint: Checkpoint | None = None) -> Checkpoint:
         """Make the tree durable, and close it. A caller that used `put` passes the checkpoint."""
@@ -286,16 +288,6 @@ class SnapshotWriter(ChunkReader):
             transaction.abort()
             raise SnapshotError(f"the records from {records[0][0].hex()} on are not in order")
         self._environment.commit(transaction)
-
-
-_NEXT_KINDS: Final[dict[_Kind | None, tuple[_Kind, ...]]] = {
-    None: (_Kind.HEAD,),
-    _Kind.HEAD: (_Kind.NODES, _Kind.ROWS, _Kind.END),
-    _Kind.NODES: (_Kind.NODES, _Kind.ROWS, _Kind.END),
-    _Kind.ROWS: (_Kind.ROWS, _Kind.END),
-    _Kind.END: (),
-}
-"""The kinds of chunk that may follow each kind."""
 
 
 def _records_in(body: bytes) -> Records:

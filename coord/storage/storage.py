@@ -34,7 +34,6 @@ class Storage:
         damaged_index: int | None,
         warnings: list[str],
     ) -> None:
-        """Use `open`."""
         self.folder = folder
         self.log = log
         self.tree = tree
@@ -63,7 +62,7 @@ class Storage:
         `may_lack_entries` accepts only damaged entries. `suspects_log` checks every entry.
         """
         with ExitStack() as closed_on_failure:
-            folder = DataFolder.open(path, replica_id)
+            folder = DataFolder(path, replica_id)
             closed_on_failure.callback(folder.close)
             recovery.refuse_lost_log(folder)
             log = recovery.open_log(folder.log_path)

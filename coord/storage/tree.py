@@ -18,14 +18,14 @@ Rules
 from collections.abc import Generator, Iterator
 from math import inf
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import lmdb
 
 from coord.consensus.log import LogPosition
 from coord.state.paths import last_slash
 from coord.state.record import children_of
-from coord.state.store import PATH_KEY, Store, Table
+from coord.state.store import PATH_KEY, Listing, Store, Table
 from coord.storage.checkpoint import (
     CHECKPOINT_LIMITS,
     CheckpointLimits,
@@ -40,18 +40,13 @@ from coord.storage.memtable import MISSING, TABLE_PREFIXES, Memtable, RecordCach
 from coord.storage.pages import Scrub
 from coord.storage.tree_file import (
     DATABASES,
-    TAG_AT,
     Checkpoint,
     NameBounds,
     PathKeys,
-    SharedTransaction,
-    StoredListing,
     TreeFile,
-    record_behind_name,
+    TreeView,
+    record_in,
     shown,
-    stored_children,
-    stored_names,
-    stored_rows,
     verified_row,
 )
 
@@ -60,8 +55,6 @@ MAP_BYTES: Final = 1 << 40
 CHECKED_BYTES_MAX: Final = 4 << 20
 """A file up to this size is checked in full at the start: 0.1 s."""
 CACHE_BYTES: Final = 16 << 20
-"""The default size of the cache."""
-
 _STEP_BYTES: Final = 16 << 10  # a longer path counts as several steps of a walk
 _CHECKSUM_SPACE: Final = 4  # the bytes before the key in the row PATH_KEY
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
@@ -72,41 +65,26 @@ _Rows = Iterator[tuple[bytes, bytes | None]]
 class TreeStore(Store):
     """The state, kept in LMDB; belongs to the loop's thread."""
 
-    def __init__(
-        self,
-        environment: Environment,
-        cache_bytes: int,
-        limits: CheckpointLimits,
-        scrub: Scrub | None,
-    ) -> None:
+    def __init__(self, file: TreeFile, cache_bytes: int, limits: CheckpointLimits) -> None:
         """Use `open` or `create`."""
-        self._scrub = scrub
-        self.file = TreeFile(environment)
-        self._view = SharedTransaction(self.file)
+        self.file = file
+        self._view = TreeView(file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._cache = RecordCache(cache_bytes)
         self._active = Memtable()
         self._frozen: Memtable | None = None
         self._frozen_records = _NOTHING
         self._path_key: bytes | None = None
-        self._keys = PathKeys(b"")  # replaced when the row PATH_KEY is put, before any znode
         self._limits = limits
         self._flush: CheckpointWriter | None = None
         self._flushed = Checkpoint()
         self._read_state()
 
     @classmethod
-    def create(
-        cls,
-        path: Path,
-        *,
-        cache_bytes: int = CACHE_BYTES,
-        limits: CheckpointLimits = CHECKPOINT_LIMITS,
-        map_bytes: int = MAP_BYTES,
-    ) -> "TreeStore":
-        """Create an empty tree, durably, in a new folder."""
+    def create(cls, path: Path, **options: Any) -> "TreeStore":
+        """Create an empty tree, durably, in a new folder. The options are those of `open`."""
         path.mkdir(FOLDER_MODE)
-        tree = cls.open(path, cache_bytes=cache_bytes, limits=limits, map_bytes=map_bytes)
+        tree = cls.open(path, **options)
         tree.file.environment.sync()
         return tree
 
@@ -129,10 +107,10 @@ class TreeStore(Store):
             if scrub is not None and size <= checked_bytes_max:
                 scrub.run(inf)
                 scrub = None
-            environment = Environment.open(
+            environment = Environment(
                 path, map_bytes=map_bytes, locked=True, durable=True, damage=DamagedTree
             )
-            return cls(environment, cache_bytes, limits, scrub)
+            return cls(TreeFile(environment, scrub), cache_bytes, limits)
         except BaseException:
             if scrub is not None:
                 scrub.close()
@@ -145,11 +123,12 @@ class TreeStore(Store):
 
         The tree cannot be frozen or shared until nothing is left.
         """
-        if self._scrub is not None:
-            self._scrub.run(seconds)
-            if self._scrub.is_done:
-                self._scrub = None
-        return self._scrub is not None
+        scrub = self.file.scrub
+        if scrub is not None:
+            scrub.run(seconds)
+            if scrub.is_done:
+                self.file.scrub = None
+        return self.file.scrub is not None
 
     @property
     def point(self) -> LogPosition:
@@ -172,7 +151,7 @@ class TreeStore(Store):
         return self._active.size + (0 if self._frozen is None else self._frozen.size)
 
     def get(self, path: bytes) -> bytes | None:
-        """Return the record of a node, or None when it does not exist."""
+        """Return a znode's record, or None when it does not exist."""
         record = self._cache.young.get(path, MISSING)
         if record is MISSING:
             record = self._active.records.get(path, MISSING)
@@ -200,32 +179,31 @@ class TreeStore(Store):
         self._active.add_node(path, record)
 
     def put(self, path: bytes, record: bytes) -> None:
-        """Create a node or replace its record."""
+        """Create a znode or replace its record."""
         if not self._active.change_node(path, record):
             self._cache.forget(path)
 
     def delete(self, path: bytes) -> None:
-        """Remove a node that exists and has no children."""
+        """Remove a znode that exists and has no children."""
         active = self._active
         if not active.forget_node(path) and not active.change_node(path, None):
             self._cache.forget(path)
 
     def children(self, path: bytes) -> list[bytes]:
-        """Return the names of a node's children."""
-        return list(self._names(self._view, path, self._names_changed(path)))
+        """Return the names of a znode's children."""
+        return list(self._view.names(path, self._names_changed(path)))
 
-    def listing(self, path: bytes) -> StoredListing:
+    def listing(self, path: bytes) -> Listing:
         """Return a listing of a znode's children as they are now."""
-        view, changed = self._view.hold(), dict(self._names_changed(path))
-        return StoredListing(view, self._names(view, path, changed))
+        return self._view.listing(self._view.names(path, dict(self._names_changed(path))))
 
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
         """Yield the records at and below a path, as of the first step; None for an empty step."""
         top, below = self.get(path), path + b"/"
         newer, older = dict(self._active.records), self._frozen_records
         view = self._view.hold()
-        # A node in LMDB that has not changed since has all its ancestors there.
-        levels = [stored_children(view, self._scrub, self.file, self._keys, path)]
+        # A znode in LMDB that has not changed since has all its ancestors there.
+        levels = [view.children(path)]
         try:
             yield top
             for each, record in newer.items():
@@ -243,21 +221,20 @@ class TreeStore(Store):
                     yield None
                 yield None if each in newer or each in older else stored
                 if children_of(stored):
-                    levels.append(stored_children(view, self._scrub, self.file, self._keys, each))
+                    levels.append(view.children(each))
         finally:
             for level in levels:
                 level.close()
             view.release()
 
-    def row_listing(self, table: Table, prefix: bytes) -> StoredListing:
+    def row_listing(self, table: Table, prefix: bytes) -> Listing:
         """Return a listing of the values of the rows with this prefix, as they are now."""
         start = TABLE_PREFIXES[table] + prefix
         changed: dict[bytes, bytes | None] = {}
         for memtable in (self._frozen, self._active):
             if memtable is not None:
                 changed.update(memtable.rows_onward(table, start, start))
-        view = self._view.hold()
-        return StoredListing(view, self._values(view, start, changed))
+        return self._view.listing(self._view.values(start, changed))
 
     def row(self, table: Table, key: bytes) -> bytes | None:
         """Return the value of a row, or None when there is none."""
@@ -294,7 +271,7 @@ class TreeStore(Store):
         """
         start = TABLE_PREFIXES[table] + prefix
         first = TABLE_PREFIXES[table] + max(prefix, least)
-        found: _Rows = stored_rows(self._view, self._scrub, self.file, start, first)
+        found: _Rows = self._view.rows(start, first)
         for memtable in (self._frozen, self._active):
             if memtable is not None:
                 found = _overlaid(found, memtable.rows_onward(table, start, first))
@@ -309,11 +286,10 @@ class TreeStore(Store):
         """
         assert self._flush is None, "one checkpoint at a time"
         assert point.index >= self.point.index, "a tree never goes back"
-        assert self._scrub is None, "not all was looked at"
+        assert self.file.scrub is None, "the scrub is not done"
         self._frozen, self._active = self._active, Memtable()
         self._frozen_records = self._frozen.records
-        self._flush = self._new_writer(Checkpoint(point, configuration))
-        return self._flush
+        return self._begin_writer(Checkpoint(point, configuration), has_journal=False)
 
     def unfinished(self) -> CheckpointWriter | None:
         """Return the checkpoint that the last process left unfinished; it precedes `freeze`."""
@@ -324,17 +300,17 @@ class TreeStore(Store):
         assert writer is self._flush, "not the checkpoint that was begun"
         assert writer.is_done, "not all is written"
         self._view.release()
-        self._view = SharedTransaction(self.file)
+        self._view = TreeView(self.file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._flushed = writer.checkpoint
         self._frozen = None
         self._frozen_records = _NOTHING
         self._flush = None
 
-    def share(self) -> tuple[SharedTransaction, Checkpoint] | None:
+    def share(self) -> tuple[TreeView, Checkpoint] | None:
         """Return a view of the last checkpoint; None during a scrub or an unfinished merge."""
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
-        if is_partly_merged or self._scrub is not None:
+        if is_partly_merged or self.file.scrub is not None:
             return None
         return self._view.hold(), self._flushed
 
@@ -342,14 +318,14 @@ class TreeStore(Store):
         """Close the file. A checkpoint in progress must have been aborted."""
         self._view.release()
         self.file.environment.close()
-        if self._scrub is not None:
-            self._scrub.close()
+        if self.file.scrub is not None:
+            self.file.scrub.close()
 
     def _read_state(self) -> None:
         """Read the last checkpoint's position, and its journal if that is not merged yet."""
-        if self._scrub is not None:
-            self._scrub.look_at_all(b"state")
-            self._scrub.look_at_all(b"journal")
+        if self.file.scrub is not None:
+            self.file.scrub.look_at_all(b"state")
+            self.file.scrub.look_at_all(b"journal")
         with reading("tree", DamagedTree):
             stored = self.file.get_state(self._view.transaction, b"point")
             self._flushed = Checkpoint() if stored is None else Checkpoint.decode(stored)
@@ -359,22 +335,20 @@ class TreeStore(Store):
         if path_key is not None:
             self._key_paths(path_key)
         if self._frozen is not None:
-            self._flush = self._new_writer(self._flushed, has_journal=True)
+            self._begin_writer(self._flushed, has_journal=True)
 
-    def _new_writer(self, checkpoint: Checkpoint, *, has_journal: bool = False) -> CheckpointWriter:
-        assert self._frozen is not None
-        records = self._frozen.records
-        changes = SortedChanges(records, self._keys, self._bounds, self._limits.run)
-        return CheckpointWriter(
-            self.file, checkpoint, changes, self._limits, has_journal=has_journal
-        )
+    def _begin_writer(self, checkpoint: Checkpoint, *, has_journal: bool) -> CheckpointWriter:
+        file, limits = self.file, self._limits
+        changes = SortedChanges(self._frozen_records, file.keys, self._bounds, limits.run)
+        self._flush = CheckpointWriter(file, checkpoint, changes, limits, has_journal=has_journal)
+        return self._flush
 
     def _key_paths(self, row: bytes) -> None:
         """Take the secret for hashing paths from its row."""
         secret = row[_CHECKSUM_SPACE:]
         assert self._path_key in (None, secret), "the path key never changes"
         self._path_key = secret
-        self._keys = PathKeys(secret)
+        self.file.keys = PathKeys(secret)
 
     def _read_node(self, path: bytes) -> bytes | None:
         """Read and cache a znode that is in no memtable."""
@@ -385,22 +359,21 @@ class TreeStore(Store):
         parent = path[:cut]
         if self._bounds.excludes(parent, path[cut + 1 :]):
             return None
-        key = self._keys.key_of(path)
-        if self._scrub is not None:
-            self._scrub.look(b"nodes", key)
+        key = self.file.keys.key_of(path)
+        if self.file.scrub is not None:
+            self.file.scrub.look(b"nodes", key)
         try:
             stored = self._view.transaction.get(key, None, self.file.nodes)
             if stored is None:
-                if self._scrub is None:
-                    self._bounds.note_miss(parent, self._keys)
+                if self.file.scrub is None:
+                    self._bounds.note_miss(parent, self.file.keys)
                 return None
         except lmdb.Error as error:
             raise DamagedTree(f"the tree is damaged: {error}") from error
         record = verified(key, stored)
         if record is None:
             raise DamagedTree(f"the znode {shown(path)} is damaged")
-        if key[TAG_AT]:
-            record = record_behind_name(record)
+        record = record_in(key, record)
         self._cache.add(path, record)
         return record
 
@@ -408,8 +381,8 @@ class TreeStore(Store):
         """Read and cache a row that is in no memtable, even if it does not exist."""
         value = self._cache.promoted(row)
         if value is MISSING:
-            if self._scrub is not None:
-                self._scrub.look(b"rows", row)
+            if self.file.scrub is not None:
+                self.file.scrub.look(b"rows", row)
             try:
                 stored = self._view.transaction.get(row, None, self.file.rows)
             except lmdb.Error as error:
@@ -425,26 +398,6 @@ class TreeStore(Store):
         if self._frozen is not None:
             changed = self._frozen.names_changed(parent) | changed
         return changed
-
-    def _names(
-        self, view: SharedTransaction, path: bytes, changed: dict[bytes, bool]
-    ) -> Generator[bytes, None, None]:
-        """Yield a znode's children, from a view and the changes since."""
-        yield from stored_names(view, self._scrub, self.file, self._keys, path, changed)
-        for name, is_there in changed.items():
-            if is_there:
-                yield name
-
-    def _values(
-        self, view: SharedTransaction, start: bytes, changed: dict[bytes, bytes | None]
-    ) -> Generator[bytes, None, None]:
-        """Yield the values of the rows with this prefix, from a view and the changes since."""
-        for row, value in stored_rows(view, self._scrub, self.file, start):
-            if row not in changed:
-                yield value
-        for newer in changed.values():
-            if newer is not None:
-                yield newer
 
 
 def _overlaid(older: _Rows, newer: _Rows) -> _Rows:

@@ -15,7 +15,6 @@ The hashes are keyed, so a client cannot choose paths that collide.
 
 from collections.abc import Generator, Iterator
 from hashlib import blake2b
-from itertools import islice
 from struct import Struct
 from typing import Any, Final
 
@@ -23,7 +22,7 @@ import lmdb
 
 from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
-from coord.state.store import Table
+from coord.state.store import Listing, Table
 from coord.storage.checksum import verified, with_checksum
 from coord.storage.environment import Database, Environment, Transaction, reading
 from coord.storage.errors import DamagedTree
@@ -35,8 +34,7 @@ DATABASES: Final = {b"nodes": True, b"rows": True, b"journal": True, b"state": T
 """The databases of a tree, and whether all their values have a checksum to be checked."""
 NAME_MAX: Final = 494
 """The longest name that a key holds unhashed."""
-PREFIX_BYTES: Final = 17
-"""The bytes of a key before the name."""
+_NAME_AT: Final = 17
 TAG_AT: Final = 16
 """Where a key says whether it has the name itself (0) or only its hash (1)."""
 _PLAIN: Final = b"\0"
@@ -90,45 +88,41 @@ def value_of(name: bytes, record: bytes) -> bytes:
     return record if len(name) <= NAME_MAX else _LENGTH.pack(len(name)) + name + record
 
 
-def record_behind_name(value: bytes) -> bytes:
-    """Return the record in a value whose key has only the hash of the name."""
-    return value[_LENGTH.size + _LENGTH.unpack_from(value)[0] :]
-
-
 def record_in(key: bytes, value: bytes) -> bytes:
     """Return the record in a znode's value, whichever form its key has."""
-    return record_behind_name(value) if key[TAG_AT] else value
+    return value[_LENGTH.size + _LENGTH.unpack_from(value)[0] :] if key[TAG_AT] else value
 
 
-def name_in(value: bytes) -> bytes:
+def _name_in(value: bytes) -> bytes:
     """Return the name of a znode whose key has only the hash of it."""
     return value[_LENGTH.size : _LENGTH.size + _LENGTH.unpack_from(value)[0]]
 
 
 @frozen
 class Checkpoint:
-    """The log position that a tree's file has reached."""
+    """The entry that a tree's file has reached, and the encoded configuration there (or b"")."""
 
     position: LogPosition = ORIGIN
-    """The tree is the state after this entry."""
     configuration: bytes = b""
-    """The encoded configuration at that position; b"" for none."""
 
     def encode(self) -> bytes:
-        """Return it as it is stored."""
+        """Return the stored form."""
         return packed_point(self.position) + self.configuration
 
     @classmethod
     def decode(cls, data: bytes) -> "Checkpoint":
-        """Read what `encode` made."""
+        """Decode the stored form."""
         return cls(LogPosition(*POINT.unpack_from(data)), data[POINT.size :])
 
 
 class TreeFile:
     """The environment of one tree and its databases."""
 
-    def __init__(self, environment: Environment) -> None:
+    def __init__(self, environment: Environment, scrub: Scrub | None = None) -> None:
         self.environment = environment
+        self.scrub = scrub
+        """Checks each page before its use; None once all pages are checked."""
+        self.keys = PathKeys(b"")  # replaced when the row PATH_KEY is put, before any znode
         self.nodes = environment.database(b"nodes")
         self.rows = environment.database(b"rows")
         self.journal = environment.database(b"journal")
@@ -156,14 +150,15 @@ class TreeFile:
         return value
 
 
-class SharedTransaction:
-    """A reference-counted read transaction, shared by the tree, transfers and listings."""
+class TreeView:
+    """A read transaction: the tree at one checkpoint. The tree, transfers and listings share it."""
 
     def __init__(self, file: TreeFile) -> None:
+        self.file = file
         self.transaction = file.environment.read()
         self._holders = 1
 
-    def hold(self) -> "SharedTransaction":
+    def hold(self) -> "TreeView":
         """Add a reference."""
         self._holders += 1
         return self
@@ -174,34 +169,76 @@ class SharedTransaction:
         if self._holders == 0:
             self.transaction.abort()
 
+    def listing(self, values: Generator[bytes, None, None]) -> Listing:
+        """Return a listing of values that are read from this view, which it holds until closed."""
 
-class StoredListing:
-    """Reads values from a view on demand; implements `state.store.Listing`.
+        def release() -> None:
+            values.close()
+            self.release()
 
-    The view keeps LMDB from reusing pages, so a listing must not stay open for long.
-    """
+        self.hold()
+        return Listing(values, release)
 
-    def __init__(self, view: SharedTransaction, values: Generator[bytes, None, None]) -> None:
-        """Take over one reference to the view that `values` reads."""
-        self._view = view
-        self._values = values
-        self._is_closed = False
+    def names(self, path: bytes, changed: dict[bytes, bool]) -> Generator[bytes, None, None]:
+        """Yield the names of a znode's children. `changed` says which exist now and which don't."""
+        plain, hashed = self.file.keys.prefixes_below(b"" if path == b"/" else path)
+        key: bytes
+        for key in self._scan(b"nodes", plain, values=False):
+            name = key[_NAME_AT:]
+            if name not in changed and name:  # the root stands among its own children
+                yield name
+        for key, stored in self._scan(b"nodes", hashed):
+            name = _name_in(_verified_child(path, key, stored))
+            if name not in changed:
+                yield name
+        for name, is_there in changed.items():
+            if is_there:
+                yield name
 
-    def take(self, count: int) -> list[bytes]:
-        """Return up to `count` more values; none at the end."""
-        return list(islice(self._values, count))
+    def children(self, path: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+        """Yield path and record of each child; `path` is not the root."""
+        for key, stored in self._scan(b"nodes", self.file.keys.prefix_below(path)[:TAG_AT]):
+            value = _verified_child(path, key, stored)
+            name = _name_in(value) if key[TAG_AT] else key[_NAME_AT:]
+            yield path + b"/" + name, record_in(key, value)
 
-    def close(self) -> None:
-        """Release the view; may be repeated."""
-        if not self._is_closed:
-            self._is_closed = True
-            self._values.close()
-            self._view.release()
+    def rows(self, prefix: bytes, least: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows with this prefix, from `least` on."""
+        for row, stored in self._scan(b"rows", prefix, least):
+            yield row, verified_row(row, stored)
+
+    def values(
+        self, prefix: bytes, changed: dict[bytes, bytes | None]
+    ) -> Generator[bytes, None, None]:
+        """Yield the values of the rows with this prefix. `changed` holds newer ones."""
+        for row, value in self.rows(prefix):
+            if row not in changed:
+                yield value
+        for newer in changed.values():
+            if newer is not None:
+                yield newer
+
+    def _scan(
+        self, name: bytes, prefix: bytes, least: bytes = b"", *, values: bool = True
+    ) -> Iterator[Any]:
+        """Yield a database's items with this prefix, or only their keys."""
+        scrub, start = self.file.scrub, max(prefix, least)
+        following = None if scrub is None else scrub.look(name, start)
+        try:
+            database = self.file.nodes if name == b"nodes" else self.file.rows
+            with self.transaction.cursor(db=database) as cursor:
+                found = cursor.iternext(values=values) if cursor.set_range(start) else iter(())  # type: ignore[call-overload,unused-ignore]
+                for item in found if scrub is None else scrub.passing(name, following, found):
+                    key: bytes = item[0] if values else item
+                    if not key.startswith(prefix):
+                        return
+                    yield item
+        except lmdb.Error as error:
+            raise DamagedTree(f"the tree is damaged: {error}") from error
 
 
 _BYTES_MAX: Final = 1 << 20
-"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths. The
-bounds themselves are not counted; each is as long as a name."""
+"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths."""
 
 
 class NameBounds:
@@ -242,59 +279,6 @@ class NameBounds:
         return last[len(plain) :] + b"\0" if last.startswith(plain) else b""
 
 
-def stored_names(
-    view: SharedTransaction,
-    scrub: Scrub | None,
-    file: TreeFile,
-    keys: PathKeys,
-    path: bytes,
-    changed: dict[bytes, bool],
-) -> Iterator[bytes]:
-    """Yield the names of a znode's children in LMDB, except those in `changed`."""
-    plain, hashed = keys.prefixes_below(b"" if path == b"/" else path)
-    key: bytes
-    with reading("tree", DamagedTree), view.transaction.cursor(db=file.nodes) as cursor:
-        for key in _scan(scrub, b"nodes", cursor, plain, values=False):
-            if not key.startswith(plain):
-                break
-            name = key[PREFIX_BYTES:]
-            if name not in changed and name:  # the root stands among its own children
-                yield name
-        for key, stored in _scan(scrub, b"nodes", cursor, hashed):
-            if not key.startswith(hashed):
-                break
-            name = name_in(_verified_child(path, key, stored))
-            if name not in changed:
-                yield name
-
-
-def stored_children(
-    view: SharedTransaction, scrub: Scrub | None, file: TreeFile, keys: PathKeys, path: bytes
-) -> Generator[tuple[bytes, bytes], None, None]:
-    """Yield path and record of each child in LMDB; `path` is not the root."""
-    start = keys.prefix_below(path)[:TAG_AT]
-    with reading("tree", DamagedTree), view.transaction.cursor(db=file.nodes) as cursor:
-        for key, stored in _scan(scrub, b"nodes", cursor, start):
-            if not key.startswith(start):
-                return
-            value = _verified_child(path, key, stored)
-            if key[TAG_AT]:
-                yield path + b"/" + name_in(value), record_behind_name(value)
-            else:
-                yield path + b"/" + key[PREFIX_BYTES:], value
-
-
-def stored_rows(
-    view: SharedTransaction, scrub: Scrub | None, file: TreeFile, start: bytes, least: bytes = b""
-) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the rows in LMDB whose keys begin with `start`, from `least` on."""
-    with reading("tree", DamagedTree), view.transaction.cursor(db=file.rows) as cursor:
-        for row, stored in _scan(scrub, b"rows", cursor, max(start, least)):
-            if not row.startswith(start):
-                return
-            yield row, verified_row(row, stored)
-
-
 def _verified_child(parent: bytes, key: bytes, stored: bytes) -> bytes:
     value = verified(key, stored)
     if value is None:
@@ -313,17 +297,3 @@ def verified_row(row: bytes, stored: bytes) -> bytes:
 def shown(path: bytes) -> str:
     """Return a path as people read it."""
     return repr(path.decode(errors="replace"))
-
-
-def _scan(
-    scrub: Scrub | None,
-    name: bytes,
-    cursor: "lmdb.Cursor[bytes]",
-    start: bytes,
-    *,
-    values: bool = True,
-) -> Iterator[Any]:
-    """Return the items, or only the keys, from `start` on. A scrub checks each leaf before LMDB."""
-    following = None if scrub is None else scrub.look(name, start)
-    found = cursor.iternext(values=values) if cursor.set_range(start) else iter(())  # type: ignore[call-overload,unused-ignore]
-    return found if scrub is None else scrub.passing(name, following, found)

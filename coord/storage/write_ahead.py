@@ -46,8 +46,8 @@ PAGE_BYTES: Final = 4096
 SECRET_BYTES: Final = 8
 
 _HEAD: Final = Struct(">II8sQIQH")
-"""Checksum of the rest, total length, secret, transaction, sequence number, index of the first
-entry, length of the hard state. The hard state and the entries follow."""
+"""A frame begins with: checksum of the rest, total length, secret, transaction, sequence number,
+index of the first entry, length of the hard state. The hard state and the entries follow."""
 _HEAD_BYTES: Final[int] = _HEAD.size
 _CHECKSUM_BYTES: Final = 4
 _LENGTH_BYTES: Final = 4
@@ -57,19 +57,17 @@ _BLANK: Final = bytes(PAGE_BYTES)
 
 @record
 class Cycle:
-    """One pass through the file: the frames that follow one transaction."""
+    """One pass through the file: the frames that follow the transaction with this number."""
 
     number: int
-    """The transaction's number."""
     secret: bytes
 
 
 @record
 class Frame:
-    """The content of one write."""
+    """One write: its entries, and the full hard state after it."""
 
     hard: HardState
-    """The full hard state after the write."""
     entries: tuple[LogEntry, ...]
     flushed: int
     """How many frames of the cycle were flushed when this one was written."""
@@ -233,7 +231,6 @@ class WriteAhead:
         frame.is_flushed = True
 
     def _erase(self, descriptor: int, frame: _WrittenFrame) -> None:
-        """Erase a frame's head, if the disk still allows it."""
         with suppress(OSError):
             os.pwrite(descriptor, bytes(_HEAD_BYTES), frame.at)  # type: ignore[attr-defined,unused-ignore]
 

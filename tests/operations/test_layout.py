@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from coord import jute
 from coord.operations import sessions
 from coord.operations.layout import PairLayout, RequestLayout
-from coord.operations.table import LAYOUTS, ROWS, Write
+from coord.operations.table import LAYOUTS, WRITES
 from coord.state.permissions import ACL_BYTES_MAX, AclList
 from coord.state.record import OPEN_ACL
 from coord.wire import requests as r
@@ -90,7 +90,7 @@ def test_what_cannot_be_is_refused_before_it_is_proposed(opcode, body, error):
         LAYOUTS[opcode].end(body, 0)
 
 
-CLIENT_WRITES = [row for row in ROWS if isinstance(row, Write) and row.opcode in LAYOUTS]
+CLIENT_WRITES = [row for row in WRITES if row.opcode in LAYOUTS]
 PIECES = [int_(n) for n in (-2, -1, 0, 1, 2, 5)] + [b"/", b"a", b"\0", OPEN_ACL, bytes(9)]
 BODIES = st.lists(st.sampled_from(PIECES), max_size=8).map(b"".join)
 

@@ -20,10 +20,9 @@ from coord.operations.sessions import (
     UpgradeRequest,
 )
 from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
-from coord.state.dict_store import ListedValues
 from coord.state.genesis import EIGHTH_RULES
 from coord.state.reaping import ROWS_MAX
-from coord.state.store import Table
+from coord.state.store import Listing, Table
 from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
 from coord.wire.errors import SessionExpired
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -436,7 +435,7 @@ def test_a_restart_does_not_count_deep_descendants_again():
 # Listings.
 
 
-class TrackedListing(ListedValues):
+class TrackedListing(Listing):
     is_open = True
 
     def close(self) -> None:

@@ -14,7 +14,7 @@ from tests.operations.shell import MachineShell, read
 
 
 def test_every_operation_has_exactly_one_row():
-    counts = Counter(int(row.opcode) for row in table.ROWS)
+    counts = Counter(int(row.opcode) for row in (*table.WRITES, *table.READS))
     assert set(counts) == {int(opcode) for opcode in (*OpCode, *Internal)} - INTERNAL
     assert set(counts.values()) == {1}
     assert set(counts) <= {*EXCHANGES, *Internal}

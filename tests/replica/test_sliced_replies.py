@@ -8,8 +8,9 @@ from coord import jute
 from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, Slices
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.outbox import SLICED_MAX, UNDER_WAY_MAX
-from coord.state.dict_store import DictStore, ListedValues
+from coord.state.dict_store import DictStore
 from coord.state.record import with_children
+from coord.state.store import Listing
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
 from coord.wire.records import WatcherEvent
@@ -20,7 +21,7 @@ SLICES = 4  # three with names, one that finds no more
 EPHEMERAL = 1
 
 
-class Counted(ListedValues):
+class Counted(Listing):
     """A listing that says how much was taken from it, and whether it is closed."""
 
     def __init__(self, store: "CountingStore", values: list[bytes]) -> None:
@@ -286,9 +287,9 @@ def test_a_short_list_does_not_wait_for_a_long_one(served, store):
 class LongNames(DictStore):
     """Says that names are very long."""
 
-    def listing(self, path: bytes) -> ListedValues:
+    def listing(self, path: bytes) -> Listing:
         names = super().children(path)
-        return ListedValues([b"n" * (REPLY_BYTES_MAX // SLICE_NAMES)] * len(names))
+        return Listing([b"n" * (REPLY_BYTES_MAX // SLICE_NAMES)] * len(names))
 
 
 def test_the_words_that_list_everything_are_answered_one_after_the_other(served):

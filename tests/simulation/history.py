@@ -32,7 +32,7 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch, sessions
 from coord.operations.sessions import AttachRequest, ExpireRequest, Internal, UpgradeRequest
-from coord.state.rows import ephemeral_key
+from coord.state.rows import listed_key
 from coord.state.sessions import BARRED, LOCAL_IDS
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
@@ -253,7 +253,7 @@ class ObservedHistory:
         room = budget.entry if is_begun else budget.session
         room = room if self._deleted < budget.entry else 0
         paths = self.model.ephemerals(session)
-        paths.sort(key=lambda path: ephemeral_key(session, path.encode()))
+        paths.sort(key=lambda path: listed_key(session, path.encode()))
         self.model.end_session(session, paths[:room])
         self._deleted += len(paths[:room])
         if len(paths) > room:

@@ -3,7 +3,6 @@
 import pytest
 
 from coord.state import rows
-from coord.state.record import CHECKSUM
 from coord.state.store import Table
 from tests.state.trees import damaged
 
@@ -11,8 +10,8 @@ SESSIONS = [1, 2, 255, 256, 2**32, 2**63 - 1]
 
 
 def test_keys_of_sessions_sort_as_their_numbers():
-    keys = [rows.session_key(each) for each in SESSIONS]
-    assert (keys, [rows.session_id_of(key) for key in keys]) == (sorted(keys), SESSIONS)
+    keys = [rows.number_key(each) for each in SESSIONS]
+    assert (keys, [rows.number_in(key) for key in keys]) == (sorted(keys), SESSIONS)
 
 
 @pytest.mark.parametrize("length", [1, 180, 181, 5000])
@@ -23,7 +22,7 @@ def test_a_long_path_is_hashed_and_cannot_meet_a_short_one(length):
 
 
 def test_damage_of_a_row_is_noticed():
-    stored = CHECKSUM.pack(rows.term_of(Table.META, b"k", b"value")) + b"value"
+    stored = rows.term_of(Table.META, b"k", b"value").to_bytes(4) + b"value"
     assert rows.is_intact(Table.META, b"k", stored)
     assert not rows.is_intact(Table.META, b"l", stored)
     assert not rows.is_intact(Table.SESSIONS, b"k", stored)

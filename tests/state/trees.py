@@ -61,7 +61,7 @@ def check(tree: DataTree) -> None:
         below = [p for p in found if p.startswith(path.rstrip(b"/") + b"/") and p != b"/"]
         assert tree.descendants(path, record) == len(below)
     owned = {p: r for p, r in found.items() if znode.owner_of(r)}
-    listed = {value[4:]: rows.session_id_of(k) for k, value in tree.store.rows(Table.EPHEMERALS)}
+    listed = {value[4:]: rows.number_in(k) for k, value in tree.store.rows(Table.EPHEMERALS)}
     assert listed == {p: znode.owner_of(r) for p, r in owned.items()}
     assert tree.ephemeral_count == len(owned)
     mortal = {

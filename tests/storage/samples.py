@@ -48,7 +48,7 @@ def snapshot_named(name: str, point: LogPosition) -> InstalledSnapshot:
 
 
 def opened_log(path: Path) -> DurableLog:
-    folder = DataFolder.open(path, 1)
+    folder = DataFolder(path, 1)
     try:
         return open_log(folder.log_path)
     finally:
@@ -123,6 +123,6 @@ def flip_bit(path: Path, database: bytes, key: bytes, at: int) -> None:
 
 def spoil(path: Path, index: int) -> None:
     """Damage an entry of the log in a data folder."""
-    folder = DataFolder.open(path, 1)
+    folder = DataFolder(path, 1)
     flip_bit(folder.log_path, b"entries", index.to_bytes(8, "big"), 20)
     folder.close()

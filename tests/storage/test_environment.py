@@ -43,7 +43,7 @@ def test_a_file_whose_end_was_lost_is_damaged_and_no_sudden_end(tmp_path):
     os.truncate(file, length // 2)
     with pytest.raises(DamagedTree):
         everything(TreeStore.open(tmp_path / "tree", checked_bytes_max=0))
-    environment = Environment.open(
+    environment = Environment(
         tmp_path / "tree", map_bytes=1 << 30, locked=True, durable=True, damage=DamagedTree
     )
     assert file.stat().st_size == length
@@ -65,7 +65,7 @@ def test_the_format_is_that_of_lmdb_0_9_whatever_the_library_makes_by_default(tm
 
 @pytest.mark.skipif(not hasattr(lmdb.Environment, "lib_version"), reason="py-lmdb has one format")
 def test_a_whole_file_of_another_format_is_not_called_damaged(tmp_path):
-    DataFolder.open(tmp_path, 1).close()
+    DataFolder(tmp_path, 1).close()
     other: Any = {"lib_version": 1}
     lmdb.open(str(tmp_path / "log"), **other).close()
     with pytest.raises(DataFolderError, match="has the format of LMDB 1, and coord reads"):

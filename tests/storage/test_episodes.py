@@ -34,7 +34,7 @@ LOG_MOVES_ON = {
     "_marked": "the same",
 }
 TREE_MOVES_ON = {"_flushed": "the last checkpoint"}
-TREE_CACHES = {"_cache": "bounded in bytes", "_keys": "bounded in bytes"}
+TREE_CACHES = {"_cache": "bounded in bytes", "keys": "bounded in bytes"}
 
 
 @pytest.fixture(autouse=True)
@@ -82,6 +82,7 @@ def test_a_repair_leaves_no_hidden_entry(open_log, tmp_path):
 @pytest.mark.parametrize("pages", [0, 4000], ids=["with a journal", "without"])
 def test_a_checkpoint_leaves_no_change_in_memory(open_tree, pages):
     def change_and_undo(tree):
+        view = tree._view
         listing, absent = tree.listing(b"/"), [b"/parent1/new%d" % n for n in range(3)]
         assert not any(map(tree.get, absent))
         for path in absent:
@@ -92,7 +93,7 @@ def test_a_checkpoint_leaves_no_change_in_memory(open_tree, pages):
             tree.delete(path)
         listing.close()
         flush_all(tree, tree.point.index + 1)
-        return found, listing._view._holders
+        return found, view._holders
 
     tree = open_tree(limits=CheckpointLimits(pages=pages))
     fill(tree, 30)

@@ -12,17 +12,17 @@ from coord.storage.storage import Storage
 
 
 def test_a_folder_in_use_one_of_another_replica_and_a_file_are_refused(tmp_path):
-    first = DataFolder.open(tmp_path / "data", 1)
+    first = DataFolder(tmp_path / "data", 1)
     with pytest.raises(DataFolderError, match="is in use by another process"):
-        DataFolder.open(tmp_path / "data", 1)
+        DataFolder(tmp_path / "data", 1)
     first.close()
     with pytest.raises(DataFolderError, match="belongs to replica 1, not to replica 2"):
-        DataFolder.open(tmp_path / "data", 2)
+        DataFolder(tmp_path / "data", 2)
     (tmp_path / "data" / "log").mkdir()
     (tmp_path / "data" / "log" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")  # nobody's
     for path, fault in {"data/identity.json": "Not a directory", "data": r".*/foreign\)"}.items():
         with pytest.raises(DataFolderError, match=f"cannot be used: {fault}"):
-            DataFolder.open(tmp_path / path, 1)  # those refused before hold no lock
+            DataFolder(tmp_path / path, 1)  # those refused before hold no lock
 
 
 @pytest.mark.parametrize("name", ["lost+found", ".snapshot", "..data", "aquota.user", "myid"])
@@ -30,7 +30,7 @@ def test_what_a_new_volume_brings_is_no_obstacle(tmp_path, name):
     for volume in (tmp_path, tmp_path / "log"):
         (volume / name).mkdir(mode=0, parents=True)
     for _ in range(2):
-        folder = DataFolder.open(tmp_path, 1)
+        folder = DataFolder(tmp_path, 1)
         assert folder.trees() == []
         folder.close()
     assert (tmp_path / name).exists()
@@ -68,7 +68,7 @@ def test_a_folder_of_something_else_is_refused_and_left_alone(tmp_path, content,
     for name, text in content.items():
         (tmp_path / name).mkdir() if name.endswith("/") else (tmp_path / name).write_text(text)
     with pytest.raises(DataFolderError, match=complaint):
-        DataFolder.open(tmp_path, 1)
+        DataFolder(tmp_path, 1)
     left = {str(entry.relative_to(tmp_path)) for entry in tmp_path.rglob("*")} - {"lock"}
     assert left == {name.strip("/") for name in content}
 
@@ -76,12 +76,12 @@ def test_a_folder_of_something_else_is_refused_and_left_alone(tmp_path, content,
 def test_a_crash_before_the_identity_was_complete_leaves_a_new_folder(tmp_path):
     (tmp_path / "lock").write_bytes(b"")
     (tmp_path / "identity.json.new").write_text('{"form')
-    DataFolder.open(tmp_path, 1).close()
+    DataFolder(tmp_path, 1).close()
     assert json.loads((tmp_path / "identity.json").read_text()) == {"format": 1, "replica": 1}
 
 
 def test_names_of_trees_are_never_used_twice_at_a_time(tmp_path):
-    folder = DataFolder.open(tmp_path / "data", 1)
+    folder = DataFolder(tmp_path / "data", 1)
     for _ in range(3):
         folder.tree_path(folder.new_tree()).mkdir()
     assert folder.trees() == ["tree.1", "tree.2", "tree.3"]
@@ -101,7 +101,7 @@ def test_the_tree_after_the_tenth_is_the_eleventh(start):
 
 
 def test_the_trees_of_a_folder_that_took_this_ones_place_are_left_alone(tmp_path):
-    with closing(DataFolder.open(tmp_path / "data", 1)) as folder:
+    with closing(DataFolder(tmp_path / "data", 1)) as folder:
         folder.path.rename(tmp_path / "moved")
         (folder.path / "tree.1").mkdir(parents=True)
         with pytest.raises(StorageFailed, match="gone or replaced"):

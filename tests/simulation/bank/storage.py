@@ -34,12 +34,12 @@ def folders_are_not_flushed(patch: pytest.MonkeyPatch) -> None:
 
 
 def the_tree_commits_without_a_flush(patch: pytest.MonkeyPatch) -> None:
-    kept = Environment.open
+    kept = Environment.__init__
 
-    def open_lazily(path, **options) -> Environment:
-        return kept(path, **options if path.name == LOG else options | {"durable": False})
+    def open_lazily(environment, path, **options) -> None:
+        kept(environment, path, **options if path.name == LOG else options | {"durable": False})
 
-    patch.setattr(Environment, "open", open_lazily)
+    patch.setattr(Environment, "__init__", open_lazily)
 
 
 def a_received_tree_is_named_before_its_flush(patch: pytest.MonkeyPatch) -> None:
