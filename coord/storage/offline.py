@@ -56,7 +56,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
             raise DataFolderError(
-                f"{path} alone does not show that any of its entries was acknowledged: take the"
+                f"{path} alone does not show whether any of its entries was acknowledged: take the"
                 " backup of another replica, or of the ensemble when it serves"
             )
         elif hard.commit_index < last:
