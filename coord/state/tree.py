@@ -343,7 +343,8 @@ class DataTree:
     def roll_back(self, undo: UndoLog) -> None:
         """Undo the changes since `begin`, the last one first."""
         self._undo = None
-        for call, arguments in reversed(undo.calls):
+        while undo.calls:
+            call, arguments = undo.calls.pop()
             call(*arguments)
         self._deeper_changes = undo.deeper_changes
         self.usage = {}
