@@ -457,10 +457,6 @@ class Clients(Audience):
 
     # ----------------------------------------------------------------------------- time passes
 
-    def begin_round(self, now_ms: int) -> None:
-        """Take the time of a new round."""
-        self.now_ms = now_ms
-
     @property
     def are_waiting(self) -> bool:
         """Whether a client waits for its session or for its turn."""

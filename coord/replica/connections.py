@@ -258,7 +258,7 @@ class Connection(Outbox):
     def read_on(self) -> None:
         """Read from the socket again."""
         self.paused = False
-        self.transport.wake()
+        self.wake()
 
     def park_next(self, *, is_needed: bool = True) -> None:
         """Begin, or end, parking new requests."""
@@ -365,7 +365,7 @@ class Connection(Outbox):
         self.drop_parked()
         self.drop_output()
         self.protocol.let_go()
-        self.transport = NOWHERE
+        self.transport, self._woken = NOWHERE, NOWHERE.woken
         self.caller.watcher = None
         self.caller.deliver = _unheard
 

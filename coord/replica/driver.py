@@ -1,7 +1,7 @@
 """What a replica is started with, and what it needs from the driver that runs it."""
 
-from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from collections.abc import Callable
+from typing import Protocol
 
 import attrs
 
@@ -16,8 +16,6 @@ from coord.state.store import Store
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import Id
 
-Inbox = Iterable[tuple[Callable[..., None], tuple[Any, ...]]]
-"""The input since the last round, as functions for the round to call and their arguments."""
 
 
 @frozen(kw_only=True)
@@ -103,7 +101,7 @@ class Driver(Protocol):
         """The source of backups for clients, if there is one."""
 
     def now_ms(self) -> int:
-        """Read the monotonic clock that `Replica.round` goes by."""
+        """Read the monotonic clock that `Replica.take_time` goes by."""
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970."""

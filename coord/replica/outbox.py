@@ -15,7 +15,7 @@ A long reply is built in slices, and the loop serves other clients between two s
 from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from coord.operations.slices import Slices
 from coord.state.permissions import may_read
@@ -47,8 +47,9 @@ class Transport(Protocol):
     def is_secure(self) -> bool:
         """Whether the client uses TLS."""
 
-    def wake(self) -> None:
-        """Ask the driver to send, to resume reading or to close, soon."""
+    @property
+    def woken(self) -> deque[Any]:
+        """The transports that the driver flushes next; a connection appends its own."""
 
     def unread_bytes(self) -> int:
         """Return the backlog of the socket."""
@@ -57,10 +58,9 @@ class Transport(Protocol):
 class Nowhere:
     """The transport of a closed connection; it keeps no object of the driver alive."""
 
-    is_secure = False
-
-    def wake(self) -> None:
-        """Do nothing."""
+    def __init__(self) -> None:
+        self.is_secure = False
+        self.woken: deque[Any] = deque(maxlen=0)
 
     def unread_bytes(self) -> int:
         """Return 0."""
@@ -112,6 +112,7 @@ class Outbox:
 
     def __init__(self, transport: Transport, identities: tuple[Id, ...]) -> None:
         self.transport = transport
+        self._woken = transport.woken
         self.identities = identities
         """They decide which events the client may get."""
         self.feeds: list[tuple[EventFeed, int]] = []
@@ -158,9 +159,7 @@ class Outbox:
             return
         self.outbox.append(data)
         self.outbox_bytes += len(data)
-        if not self.dirty:
-            self.dirty = True
-            self.transport.wake()
+        self.wake()
 
     def answer_ping(self, xid: int, zxid: int) -> None:
         """Answer a ping ahead of the unfinished long replies.
@@ -234,7 +233,7 @@ class Outbox:
                 self.outbox_bytes_max += size
                 self.sent_count += 1
             held.popleft()
-        self._wake()
+        self.wake()
 
     @property
     def sliced_count(self) -> int:
@@ -277,12 +276,13 @@ class Outbox:
         """Close once everything is sent; a `fault` is logged then."""
         self.fault = fault or self.fault
         self.close_when_sent = True
-        self._wake()
+        self.wake()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Ask the driver to send, to resume reading or to close, soon."""
         if not self.dirty:
             self.dirty = True
-            self.transport.wake()
+            self._woken.append(self.transport)
 
     def abort(self) -> None:
         """Close without sending what is left."""

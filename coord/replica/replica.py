@@ -1,7 +1,7 @@
 """One replica: joins consensus, the state machine, clients and links. Synchronous, without I/O.
 
-The driver calls `round` when input has arrived, and at `due_ms` at the latest. A round handles the
-input, and then all that follows from it:
+The driver calls `take_time`, passes the input that has arrived, and calls `round`. Without input it
+does so at `due_ms`. The round does all that follows from the input:
 
     bytes -> Clients -> Origin -> WritePath -> (Forward -> the leader's WritePath ->) Node.propose
           -> persist, send -> committed -> StateMachine.apply -> Clients -> bytes
@@ -34,7 +34,7 @@ from coord.replica.changes import Changes
 from coord.replica.clients import Clients
 from coord.replica.disk_reserve import DiskReserve
 from coord.replica.divergence import Reload
-from coord.replica.driver import Driver, Inbox, RecoveredState, ReplicaSettings
+from coord.replica.driver import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
 from coord.replica.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.links import DurableSends, Link, Links, RemovedError
@@ -210,19 +210,17 @@ class Replica:
         """When an idle replica ticks even without a heartbeat: its lease needs the next report."""
         return self._reported_ms + self.idleness.interval_ms + self.tick_every_ms
 
-    def round(self, now_ms: int, inbox: Inbox = ()) -> tuple[Persist, ...]:
-        """Handle the input, and all that follows from it; `now_ms` is of the monotonic clock.
-
-        Returns what the driver must make durable, in order, and then confirm by `stored`.
-        """
+    def take_time(self, now_ms: int) -> None:
+        """Take the monotonic time of the next round, before that round's input."""
         if now_ms != self.now_ms:
             if self.now_ms and now_ms - self.now_ms >= self.settings.node.election_ms:
                 self.paused_ms += now_ms - self.now_ms
-            self.now_ms = now_ms
-            self.clients.begin_round(now_ms)
+            self.now_ms = self.clients.now_ms = now_ms
             self.node.tick(now_ms)
-        for handle, arguments in inbox:
-            handle(*arguments)
+
+    def round(self) -> tuple[Persist, ...]:
+        """Return what the driver must make durable, in order, and then confirm by `stored`."""
+        now_ms = self.now_ms
         awaits_heartbeat = self.idleness.is_idle and not self.idleness.had_heartbeat
         tick_ms = self._idle_due_ms if awaits_heartbeat else self._ticked_ms + self.tick_every_ms
         if now_ms >= tick_ms:

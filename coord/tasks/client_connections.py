@@ -8,8 +8,9 @@ from typing import Final
 from coord.replica.clients import Clients
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.memory import OBJECT_BYTES
+from coord.tasks.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.tasks.faults import OWN_FAULTS, described
-from coord.tasks.poller import SEND_BYTES, SHORT_BYTES, Poller, receive, send_buffer_of
+from coord.tasks.poller import Poller
 from coord.tasks.readiness import BROKEN, READ, WRITE
 from coord.tasks.sockets import limit_unsent
 from coord.tasks.tls import Stream, TlsSocket
@@ -29,11 +30,11 @@ class ClientSocket:
         "_counted_bytes",
         "_events",
         "_is_terse",
-        "_marked",
         "_poller",
         "_send_buffer",
         "_socket",
         "connection",
+        "woken",
     )
 
     def __init__(
@@ -49,7 +50,7 @@ class ClientSocket:
         self._clients = clients
         self._socket = sock
         self._send_buffer = send_buffer_of(sock)
-        self._marked = False
+        self.woken = poller.woken
         self._is_terse = True
         self._counted_bytes = 0
         self._events = READ
@@ -61,12 +62,6 @@ class ClientSocket:
     def is_secure(self) -> bool:
         """Whether the client uses TLS."""
         return isinstance(self._socket, TlsSocket)
-
-    def wake(self) -> None:
-        """Schedule a flush: the connection has to send, to resume or to close."""
-        if not self._marked:
-            self._marked = True
-            self._poller.mark(self)
 
     def unread_bytes(self) -> int:
         """Return how many of the client's bytes wait in the kernel."""
@@ -89,7 +84,7 @@ class ClientSocket:
             self.close()
             return
         if events & WRITE:
-            self.wake()
+            self.connection.wake()
 
     def _hear(self, data: bytes) -> None:
         connection = self.connection
@@ -103,7 +98,7 @@ class ClientSocket:
         if connection.outbox_bytes > SEND_BYTES:
             self.flush()  # now, or the replies of all ready clients would pile up
         elif connection.paused:
-            self.wake()
+            self.connection.wake()
 
     def _hear_end(self) -> None:
         """Handle the end of the stream. The client has gone, unless it sent a four-letter word.
@@ -112,13 +107,12 @@ class ClientSocket:
         """
         if self.connection.protocol.state is ServerState.CLOSED:
             self.connection.pause()
-            self.wake()
+            self.connection.wake()
         else:
             self.close()
 
     def flush(self) -> None:
         """Send the outbox, close the socket if that was requested, and update the poller."""
-        self._marked = False
         connection = self.connection
         if connection.closed:
             return

@@ -8,7 +8,8 @@ import trio
 
 from coord.replica.links import Link
 from coord.replica.messages import PeerMessageError
-from coord.tasks.poller import Poller, receive, send_buffer_of
+from coord.tasks.buffers import receive, send_buffer_of
+from coord.tasks.poller import Poller
 from coord.tasks.readiness import BROKEN, READ, WRITE
 from coord.tasks.tls import Stream
 from coord.wire.frames import FrameBuffer, FrameError

@@ -122,11 +122,13 @@ class ReplicaLoop:
         if ready and self._under_way and not self._wanted_since:
             self._wanted_since = time.monotonic()
         replica = self._replica
-        self._take(replica.round(now_ms, ((self._poller.serve, (ready,)),)))
+        replica.take_time(now_ms)
+        self._poller.serve(ready)
+        self._take(replica.round())
         if self._may_write:
             self._write()
             if not self._under_way:  # the write ran in the loop, so its acks can go out now
-                self._take(replica.round(now_ms))
+                self._take(replica.round())
         self._log.note()
         filling = self._checkpointer.keep(
             now_ms, self._handed_out, replica.applied, replica.configuration

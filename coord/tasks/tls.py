@@ -1,6 +1,6 @@
 """TLS for the poller's sockets, with `ssl.SSLObject` over memory buffers.
 
-`TlsSocket` reads like a non-blocking socket, and `coord.tasks.poller` sends over both kinds. So
+`TlsSocket` reads like a non-blocking socket, and `coord.tasks.buffers` sends over both kinds. So
 client connections and links use the same code with and without TLS.
 
 Rules

@@ -17,7 +17,7 @@ from coord.replica.transfers import SnapshotSink
 from coord.state.dict_store import DictStore
 from coord.virtual.disk import MemoryDisk
 from coord.virtual.network import Pipe, VirtualNetwork
-from coord.virtual.process import Draw, LinkEnd, VirtualProcess, leader_among
+from coord.virtual.process import Draw, Inbox, LinkEnd, VirtualProcess, leader_among
 
 TICK_MS: Final = 2000
 """The default of a real ensemble: sessions last 4 to 40 s, leases 1 s."""
@@ -56,7 +56,7 @@ class MemoryProcess(VirtualProcess):
         self.disk = disk = ensemble.disks[number]
         self._ensemble = ensemble
         self._timeline = ensemble.network.timeline
-        self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self._inbox: Inbox = []
         self._unwritten: list[Persist] = []
         disk.start += 1
         node = attrs.evolve(ensemble.settings, id=number, disk_id=disk.disk_id)
@@ -106,7 +106,7 @@ class MemoryProcess(VirtualProcess):
         if not self.is_up or self.is_paused:
             return
         inbox, self._inbox = self._inbox, []
-        self._unwritten += self.replica.round(self.now_ms(), inbox)
+        self._unwritten += self.run_round(self.now_ms(), inbox)
         self._write()
         self.flush_connections()
         if self.replica.awaits_more_writes:
@@ -131,7 +131,7 @@ class MemoryProcess(VirtualProcess):
             duration = self._ensemble.flush_duration()
             if duration is None:
                 stored = self.replica.stored, (self._store(persists),)
-                self._unwritten += self.replica.round(self.now_ms(), [stored])
+                self._unwritten += self.run_round(self.now_ms(), [stored])
             else:
                 self._is_writing = True
                 self._timeline.after(duration, self._flushed, persists)

@@ -1,9 +1,11 @@
 """The process of a real replica in a virtual world, with its ends of links and connections."""
 
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from coord.consensus.effects import Persist
 from coord.replica.connections import Connection
 from coord.replica.driver import RecoveredState, ReplicaSettings
 from coord.replica.links import Link
@@ -13,6 +15,8 @@ from coord.state.store import Store
 
 Draw = Callable[[int, int], int]
 """Returns a random number of a range, both ends included."""
+Inbox = list[tuple[Callable[..., None], tuple[Any, ...]]]
+"""The input since the last round: functions and their arguments."""
 
 
 class VirtualProcess(ABC):
@@ -30,8 +34,8 @@ class VirtualProcess(ABC):
         self.id = settings.node.id
         self.connections: dict[Any, ConnectionEnd] = {}
         """The open connections of clients, by their keys."""
-        self.woken: set[Any] = set()
-        """The keys of connections that have something to send, to resume or to close."""
+        self.woken: deque[ConnectionEnd] = deque()
+        """The connections that have something to send, to resume or to close."""
         self.replica = Replica(settings, recovered, snapshots, self, draw)
         self.clients, self.node = self.replica.clients, self.replica.node
 
@@ -73,11 +77,19 @@ class VirtualProcess(ABC):
         """Answer a four-letter word with nothing."""
         return b""
 
+    def run_round(self, now_ms: int, inbox: Inbox) -> tuple[Persist, ...]:
+        """Make the queued calls and run a round of the replica; return its writes to the log."""
+        self.replica.take_time(now_ms)
+        for handler, arguments in inbox:
+            handler(*arguments)
+        return self.replica.round()
+
     def flush_connections(self) -> None:
         """Flush the woken connections, sorted: the replica wakes them in the order of a set."""
         while self.woken:
-            woken, self.woken = sorted(self.woken), set()
-            for key in woken:
+            keys = sorted({end.key for end in self.woken})
+            self.woken.clear()
+            for key in keys:
                 if key in self.connections:
                     self.connections[key].flush()
 
@@ -154,6 +166,7 @@ class ConnectionEnd(ABC):
     def __init__(self, process: VirtualProcess, key: Any, address: str) -> None:
         """`key` orders the connections of one process; `address` is the client's."""
         self.process = process
+        self.woken = process.woken
         self.key = key
         self.address = address
         self.connection: Connection | None = None
@@ -184,7 +197,7 @@ class ConnectionEnd(ABC):
             return
         self.process.clients.received(connection, data)
         if connection.paused:
-            self.wake()
+            connection.wake()
 
     def close(self) -> None:
         """Tell the replica, once, that the connection is gone."""
@@ -192,10 +205,6 @@ class ConnectionEnd(ABC):
         self.process.connections.pop(self.key, None)
         if connection is not None:
             self.process.clients.closed(connection)
-
-    def wake(self) -> None:
-        """Ask for a flush at the end of the round."""
-        self.process.woken.add(self.key)
 
     def unread_bytes(self) -> int:
         """Return how much is held."""

@@ -15,6 +15,7 @@ from coord.replica.disk_reserve import DiskReserve
 from coord.replica.driver import ClientLimits
 from coord.replica.leases import ReadBarriers, ReplicaLease
 from coord.replica.origin import Origin
+from coord.replica.outbox import NOWHERE
 from coord.state.dict_store import DictStore
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.watches import WatchTable
@@ -37,6 +38,7 @@ class ServedClient:
     """The other end of a connection: what was sent to it, as (xid, zxid, error, body)."""
 
     is_secure = False
+    woken = NOWHERE.woken  # the tests look by themselves
 
     def __init__(self, served: "Served", host: str = "10.0.0.1") -> None:
         self.served = served
@@ -45,9 +47,6 @@ class ServedClient:
         self.session = ConnectResponse(0, 0, 0, b"")
         self.last_xid = 0
         self.unread = 0
-
-    def wake(self) -> None:
-        """The connection has something to send or to do; the tests look by themselves."""
 
     def unread_bytes(self) -> int:
         return self.unread

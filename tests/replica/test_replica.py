@@ -367,7 +367,7 @@ def test_a_write_that_waits_on_a_busy_link_is_not_lost(ensemble):
 def test_only_a_gap_of_an_election_timeout_counts_as_a_pause(ensemble):
     follower = ensemble[ensemble.followers[0]].replica
     for gap_ms, paused_ms in ((999, 0), (1000, 1000)):
-        follower.round(follower.now_ms + gap_ms)
+        follower.take_time(follower.now_ms + gap_ms)
         assert follower.paused_ms == paused_ms
 
 

@@ -151,7 +151,7 @@ class Life(VirtualProcess):
             self._back_ms, self._away_ms = now_ms, now_ms - self._last_round_ms
         self._last_round_ms = now_ms
         number = self.clients.origin.next_number
-        self.persist(replica.round(now_ms, inbox))
+        self.persist(self.run_round(now_ms, inbox))
         self._check_expiries(self.clients.origin.next_number - number)
         self.flush()
         self._write()

@@ -93,7 +93,10 @@ class DiskReplica:
 
     def round(self):
         inbox, self.inbox = self.inbox, []
-        if persists := self.replica.round(self._three.now_ms, inbox):
+        self.replica.take_time(self._three.now_ms)
+        for handler, arguments in inbox:
+            handler(*arguments)
+        if persists := self.replica.round():
             self.storage.log.write(persists)
             self.inbox.append((self.replica.stored, (persists[-1].number,)))
 

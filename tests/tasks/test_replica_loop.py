@@ -28,7 +28,10 @@ class GatheringReplica:
         self.rounds = 0
         self.due_ms = clock_ms() + TICK_MS
 
-    def round(self, now_ms, inbox=()):
+    def take_time(self, now_ms):
+        pass
+
+    def round(self):
         self.rounds += 1
         self.due_ms += TICK_MS
         return ()

@@ -10,8 +10,8 @@ import trio
 
 from coord.credentials import contexts
 from coord.tasks import tls
+from coord.tasks.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.tasks.faults import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
-from coord.tasks.poller import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.tasks.tls import HANDSHAKE_S, HandshakeError, Handshakes, TlsSocket, speaks_tls
 from tests.certificates import LATER, Authority
 
