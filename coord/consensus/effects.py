@@ -84,15 +84,10 @@ class Effects:
         self.discard: list[str] = []
         """Names of received snapshots that are not needed."""
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether there is nothing to do."""
-        if self.send or self.send_when_stored or self.persist or self.apply or self.confirmed:
-            return False
-        return self.install is None and not (self.failed or self.snapshots or self.discard)
-
     def __bool__(self) -> bool:
-        return not self.is_empty
+        if self.send or self.send_when_stored or self.persist or self.apply or self.confirmed:
+            return True
+        return self.install is not None or bool(self.failed or self.snapshots or self.discard)
 
 
 NOTHING: Final = Effects()

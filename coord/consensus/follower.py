@@ -62,7 +62,7 @@ class FollowerRole(Role):
         self._log = node.journal.log
         self.epoch = node.journal.promised
         self.deadline_ms = node.now_ms + wait_ms
-        self._leader: int | None = None
+        self.leader = None
         self._heard_ms = node.now_ms - node.settings.election_ms
         self._patience_ms = node.draw_patience_ms()
         self._pre_vote: PreVoteRound | None = None
@@ -81,11 +81,6 @@ class FollowerRole(Role):
         """How far the other voters' disks are (F8)."""
 
     @property
-    def leader(self) -> int | None:
-        """The owner of the epoch, from its first message until it falls silent."""
-        return self._leader
-
-    @property
     def is_established(self) -> bool:
         """Whether the leader has committed its initial history, and this replica has adopted it."""
         is_followed = self._is_adopted and self.hears_leader
@@ -95,7 +90,7 @@ class FollowerRole(Role):
     def hears_leader(self) -> bool:
         """Whether the leader has said within the election timeout that it can commit."""
         silence_ms = self._node.now_ms - self._heard_ms
-        return self._leader is not None and silence_ms < self._node.settings.election_ms
+        return self.leader is not None and silence_ms < self._node.settings.election_ms
 
     @property
     def is_behind(self) -> bool:
@@ -114,7 +109,7 @@ class FollowerRole(Role):
             case Propose():
                 self._take_proposal(sender, message)
             case Commit():
-                self._leader = sender
+                self.leader = sender
                 self._learn_commit(message.index)
             case Ack() if checks.owns_epoch(sender, message.epoch):
                 self._leaders_stored = (sender, message.disk_id), message.stored
@@ -137,7 +132,7 @@ class FollowerRole(Role):
         return None
 
     def _take_proposal(self, sender: int, message: Propose) -> None:
-        self._leader = sender
+        self.leader = sender
         self._initial = message.initial
         if self._log.unstored_bytes > 2 * self._node.settings.limits.in_flight:
             return  # the disk is slow; the leader will send these entries again
@@ -198,7 +193,7 @@ class FollowerRole(Role):
             journal.commit(min(reached, index))  # never beyond the leader's disk (L6)
 
     def _answer_heartbeat(self, sender: int, message: Heartbeat) -> None:
-        self._leader = sender
+        self.leader = sender
         self._initial = message.initial
         if message.is_quorate:
             self._heard_ms = self._node.now_ms
@@ -259,7 +254,7 @@ class FollowerRole(Role):
         """Hold a pre-vote once the leader has been silent for the election timeout."""
         if self._node.now_ms < self.deadline_ms:
             return None
-        self._leader = None
+        self.leader = None
         return self._hold_pre_vote(0 if self._pre_vote is None else self._pre_vote.message.succeeds)
 
     def forgive_pause(self) -> None:
@@ -275,7 +270,7 @@ class FollowerRole(Role):
     def disconnected(self, peer: int) -> Change | None:
         """Hold a pre-vote soon if the connection to the leader is gone."""
         if peer == owner_of(self.epoch):
-            self._leader = None
+            self.leader = None
             stagger_ms = min(STAGGER_MS_MAX, self._node.settings.heartbeat_ms)
             soon_ms = self._node.now_ms + self._node.draw(0, stagger_ms)
             self.deadline_ms = min(self.deadline_ms, soon_ms)
@@ -294,9 +289,9 @@ class FollowerRole(Role):
         journal.commit(snapshot.index)
         self._history = None
         self._needs_ack = True
-        if not self._is_adopted and self._leader is not None:
+        if not self._is_adopted and self.leader is not None:
             promise = self._promise(answered_round=0)
-            self._node.send_when_durable(self._leader, promise)
+            self._node.send_when_durable(self.leader, promise)
         return is_needed
 
     def _is_ahead(self, snapshot: InstalledSnapshot) -> bool:
@@ -313,16 +308,16 @@ class FollowerRole(Role):
         if not self._needs_ack:
             return
         tells_all, self._needs_ack, self._acks_to_all = self._acks_to_all, False, False
-        if self._leader is None:
+        if self.leader is None:
             return
         disk_id = self._node.settings.disk_id
         gathered = self._gathered_index
         if self._is_adopted:
             ack = Ack(self.epoch, disk_id, self._log.last.index, gathered)
-            for peer in self._node.membership.other_voters if tells_all else (self._leader,):
+            for peer in self._node.membership.other_voters if tells_all else (self.leader,):
                 self._node.send_when_durable(peer, ack)
         else:
-            self._node.send(self._leader, Ack(self.epoch, disk_id, -1, gathered))
+            self._node.send(self.leader, Ack(self.epoch, disk_id, -1, gathered))
 
     def _take_over(self, epoch: int) -> Change | None:
         """Hold a pre-vote because the leader asks for it. The leader repeats its request."""

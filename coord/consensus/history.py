@@ -31,14 +31,10 @@ class PartialHistory:
 
     def take_until(self, index: int) -> list[LogEntry]:
         """Remove and return the entries up to an index."""
-        count = 0
-        for entry in self.entries:
-            if entry.index > index:
-                break
+        taken = [entry for entry in self.entries if entry.index <= index]
+        del self.entries[: len(taken)]
+        for entry in taken:
             self.size -= len(entry.payload) + ENTRY_OVERHEAD
-            count += 1
-        taken = self.entries[:count]
-        del self.entries[:count]
         return taken
 
 

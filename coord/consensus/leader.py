@@ -70,7 +70,7 @@ class LeaderRole(Role):
         self._node = node
         self._journal = node.journal
         self._log = node.journal.log
-        self.epoch = node.journal.promised
+        self.epoch, self.leader = node.journal.promised, node.settings.id
         self.is_resigning = self._is_established = False
         self._is_quorate = True
         self._begin_history(lead)
@@ -134,11 +134,6 @@ class LeaderRole(Role):
         )
 
     # What `Node` asks and commands
-
-    @property
-    def leader(self) -> int | None:
-        """This replica."""
-        return self._node.settings.id
 
     @property
     def is_established(self) -> bool:
@@ -211,12 +206,11 @@ class LeaderRole(Role):
         taken back, and once it has begun nothing is committed without that quorum.
         """
         voters = Electorate(configuration.members, configuration.quorums, is_founding=False)
-        since_ms = self._node.now_ms - self._node.settings.election_ms
         least = self._log.last.index - BEHIND_MAX
         caught_up = {
             disk
-            for disk, at_ms in self._contact_ms.items()
-            if at_ms > since_ms and self._stored.get(disk, -1) >= max(least, self._initial)
+            for disk in self._in_contact()
+            if self._stored.get(disk, -1) >= max(least, self._initial)
             if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
         }
         missing = voters.system.missing_for_replication(voters.among({self._node.disk, *caught_up}))
@@ -313,9 +307,8 @@ class LeaderRole(Role):
         """Begin to send the history to a member that has not adopted this epoch."""
         if not self._accept_disk(progress, promise.disk_id):
             return
-        if progress.is_adopted or progress.has_begun_since(promise):
-            return
-        self._replication.begin(progress, promise)
+        if not (progress.is_adopted or progress.has_begun_since(promise)):
+            self._replication.begin(progress, promise)
 
     def _advance(self) -> None:
         membership = self._node.membership

@@ -14,6 +14,8 @@ from hashlib import blake2b
 from struct import Struct
 from typing import Final, Protocol
 
+import attrs
+
 from coord import jute
 from coord.frozen import record
 
@@ -151,12 +153,4 @@ class DiskProgress:
 
     def is_beyond(self, other: "DiskProgress") -> bool:
         """Tell whether this disk has come further."""
-        return (self.promised, self.current_epoch, self.last_index) > (
-            other.promised,
-            other.current_epoch,
-            other.last_index,
-        )
-
-
-NO_PROGRESS = DiskProgress(0, -1, -1)
-"""Below every disk."""
+        return attrs.astuple(self) > attrs.astuple(other)

@@ -58,8 +58,6 @@ class Membership:
         ) or (Electorate(settings.members, settings.quorums, is_founding=True),)
         named = in_force if leaving is None else (*in_force, leaving)
         members = [member for c in named for member in c.members] or [*settings.members]
-        self.configuration = in_force[-1] if in_force else None
-        """The newest configuration; None before the founding."""
         self.ensemble = in_force[-1].ensemble if in_force else 0
         self.voters = tuple(sorted({v for each in self.electorates for v in each.voters}))
         """The voters of all configurations in force."""

@@ -17,7 +17,7 @@ These fields mean the same in every message:
 - `window`: the number of a window in its epoch, from 1.
 """
 
-from typing import Any, ClassVar, get_args
+from typing import Any, get_args
 
 from coord import jute
 from coord.consensus.log import LogEntry
@@ -36,8 +36,7 @@ class LogPrefix:
 class PreVote:
     """Asks all voters whether they would promise an epoch. The answer binds nobody."""
 
-    TAG: ClassVar[int] = 1
-
+    TAG = 1
     ensemble: jute.Long
     disk_id: jute.Long
     nonce: jute.Long
@@ -54,8 +53,7 @@ class PreVote:
 class PreVoteReply:
     """Answers a PreVote. A voter refuses while it hears a leader."""
 
-    TAG: ClassVar[int] = 2
-
+    TAG = 2
     nonce: jute.Long
     disk_id: jute.Long
     granted: jute.Bool
@@ -67,8 +65,7 @@ class PreVoteReply:
 class Prepare:
     """Asks all voters for a promise, once the candidate's own promise is durable."""
 
-    TAG: ClassVar[int] = 3
-
+    TAG = 3
     ensemble: jute.Long
     epoch: jute.Long
     disk_id: jute.Long
@@ -83,8 +80,7 @@ class Promise:
     It answers a Prepare, or a Heartbeat of an epoch that the sender has not adopted.
     """
 
-    TAG: ClassVar[int] = 4
-
+    TAG = 4
     epoch: jute.Long
     round: jute.Long
     """0 in the answer to a Prepare."""
@@ -116,8 +112,7 @@ class Promise:
 class Refusal:
     """Says that the sender has promised a later epoch than `epoch`."""
 
-    TAG: ClassVar[int] = 5
-
+    TAG = 5
     epoch: jute.Long
     promised: jute.Long
 
@@ -126,8 +121,7 @@ class Refusal:
 class Fetch:
     """Asks the voter with the best history for the entries that the candidate lacks."""
 
-    TAG: ClassVar[int] = 6
-
+    TAG = 6
     epoch: jute.Long
     marks: jute.Items[LogPrefix]
     """Prefixes that the candidate holds. The reply begins after the longest shared one."""
@@ -137,8 +131,7 @@ class Fetch:
 class History:
     """Answers a Fetch with a piece of the sender's log."""
 
-    TAG: ClassVar[int] = 7
-
+    TAG = 7
     epoch: jute.Long
     before: LogPrefix
     last_index: jute.Long
@@ -155,8 +148,7 @@ class Propose:
     stores them and the epoch at once, as with Zab's NEWLEADER.
     """
 
-    TAG: ClassVar[int] = 8
-
+    TAG = 8
     epoch: jute.Long
     initial: jute.Long
     before: LogPrefix
@@ -168,8 +160,7 @@ class Propose:
 class Ack:
     """Says how much of the leader's log the sender holds."""
 
-    TAG: ClassVar[int] = 9
-
+    TAG = 9
     epoch: jute.Long
     disk_id: jute.Long
     stored: jute.Long
@@ -180,8 +171,7 @@ class Ack:
 class Commit:
     """Tells a member the leader's commit index."""
 
-    TAG: ClassVar[int] = 10
-
+    TAG = 10
     epoch: jute.Long
     index: jute.Long
 
@@ -190,8 +180,7 @@ class Commit:
 class Heartbeat:
     """Goes from the leader to every member, periodically and to confirm reads."""
 
-    TAG: ClassVar[int] = 11
-
+    TAG = 11
     ensemble: jute.Long
     epoch: jute.Long
     round: jute.Long
@@ -209,8 +198,7 @@ class Heartbeat:
 class HeartbeatReply:
     """Answers a Heartbeat, and so says that the sender has promised no later epoch."""
 
-    TAG: ClassVar[int] = 12
-
+    TAG = 12
     epoch: jute.Long
     round: jute.Long
     sent_ms: jute.Long
@@ -223,8 +211,7 @@ class HeartbeatReply:
 class TimeoutNow:
     """Asks a voter to stand at once, for a resigning leader or a candidate that is far behind."""
 
-    TAG: ClassVar[int] = 13
-
+    TAG = 13
     epoch: jute.Long
 
 
@@ -232,8 +219,7 @@ class TimeoutNow:
 class Lost:
     """Asks all members for entries that the sender can no longer read; see `repair`."""
 
-    TAG: ClassVar[int] = 14
-
+    TAG = 14
     ensemble: jute.Long
     before: LogPrefix
     """Where the sender's readable log ends."""
@@ -245,8 +231,7 @@ class Lost:
 class FoundEntries:
     """Answers Lost with the first of the missing entries, if the sender holds both prefixes."""
 
-    TAG: ClassVar[int] = 15
-
+    TAG = 15
     before: LogPrefix
     entries: jute.Items[LogEntry]
 
@@ -255,8 +240,7 @@ class FoundEntries:
 class VotersPromise(Promise):
     """Fast path: a promise that also reports the sender's votes."""
 
-    TAG: ClassVar[int] = 21
-
+    TAG = 21
     entries: jute.Items[LogEntry]
     """The votes, which follow the sender's log."""
     are_all: jute.Bool
@@ -267,8 +251,7 @@ class VotersPromise(Promise):
 class OpenWindow:
     """Fast path: the leader tells all voters, periodically, to vote for offers."""
 
-    TAG: ClassVar[int] = 16
-
+    TAG = 16
     epoch: jute.Long
     window: jute.Long
     after: LogPrefix
@@ -279,8 +262,7 @@ class OpenWindow:
 class Offer:
     """Fast path: a replica asks all voters to vote for its clients' operations."""
 
-    TAG: ClassVar[int] = 17
-
+    TAG = 17
     epoch: jute.Long
     window: jute.Long
     payload: jute.Bytes
@@ -290,8 +272,7 @@ class Offer:
 class Vote:
     """Fast path: a voter tells all voters which votes it has stored."""
 
-    TAG: ClassVar[int] = 18
-
+    TAG = 18
     epoch: jute.Long
     window: jute.Long
     disk_id: jute.Long
@@ -303,8 +284,7 @@ class Vote:
 class CloseWindow:
     """Fast path: the leader tells all voters to stop voting, and asks for their votes."""
 
-    TAG: ClassVar[int] = 19
-
+    TAG = 19
     epoch: jute.Long
     window: jute.Long
     after: LogPrefix
@@ -315,8 +295,7 @@ class CloseWindow:
 class FinalWord:
     """Fast path: answers CloseWindow, once the sender's disk records the window as closed."""
 
-    TAG: ClassVar[int] = 20
-
+    TAG = 20
     epoch: jute.Long
     window: jute.Long
     disk_id: jute.Long

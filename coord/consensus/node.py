@@ -476,7 +476,7 @@ class Node:
                 effects.send += waiting
             else:
                 effects.send_when_stored = [(journal.number, peer, each) for peer, each in waiting]
-        if effects.is_empty:
+        if not effects:
             return NOTHING
         state.effects = Effects()
         return effects

@@ -172,13 +172,10 @@ class Role:
     """The promised epoch. A candidate or leader owns it."""
     deadline_ms: int
     """When the next tick has work to do."""
+    leader: int | None = None
+    """The owner of the epoch, from its first message as leader until it falls silent."""
     is_resigning: bool = False
     """Whether a leader is handing over."""
-
-    @property
-    def leader(self) -> int | None:
-        """The known leader of this epoch."""
-        return None
 
     @property
     def is_established(self) -> bool:

@@ -47,6 +47,7 @@ TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 STEP_MS: Final = 1000
 """The most that one tick counts against a client: a pause of this process is not its fault."""
+READS_NOTHING: Final = "it has not read its replies for its whole session timeout"
 DELETE: Final = int(OpCode.DELETE)
 SET_ACL: Final = int(OpCode.SET_ACL)
 
@@ -78,7 +79,6 @@ class BackPressure:
         self._unsent_bytes = self._parked_bytes = 0
         """Of all waiting connections, when they were last added up."""
         self._costly_ms = self._costly_round_ms = 0
-        """The time spent on costly reads, and the round in which it was spent."""
         self._ticked_ms = 0
 
     # --------------------------------------------------------------------------------- decisions
@@ -117,11 +117,8 @@ class BackPressure:
 
     @property
     def _has_many_writes(self) -> bool:
-        """See rule 5."""
-        origin = self._origin
-        return origin.pending_bytes > self._pending_bytes_max or (
-            0 < self._outstanding_max <= len(origin.pending)
-        )
+        is_at_limit = 0 < self._outstanding_max <= len(self._origin.pending)
+        return is_at_limit or self._origin.pending_bytes > self._pending_bytes_max  # rule 5
 
     def _must_pause(self, connection: Connection) -> bool:
         """Whether a client is over its own budget, or has a share in an excess of all clients."""
@@ -246,9 +243,7 @@ class BackPressure:
                 heard.append(connection.session_id)
             stuck_ms = connection.stuck_for(passed_ms)
             if stuck_ms > max(connection.timeout_ms, FINISH_MS):
-                self._refusals.cut_off(
-                    connection, "it has not read its replies for its whole session timeout"
-                )
+                self._refusals.cut_off(connection, READS_NOTHING)
             elif stuck_ms and connection.paused and not connection.stops and has_room:
                 connection.read_on()  # rule 4
         return heard

@@ -64,8 +64,6 @@ STEADY_MS: Final = 2000
 """A new disk is readmitted when it has answered for this long without interruption."""
 RIVAL_STEADY_MS: Final = 20_000
 """The same for a disk that appeared while another one with its id was connected."""
-
-
 _HEIR: Final = lazy_pattern(r"leader=(\d{1,3})")
 """A request to hand the lead over; it travels like a change of the configuration."""
 _ROLES: Final = {
@@ -124,7 +122,8 @@ class Changes:
             levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
         while self._asked:
             replica, request, since_ms = self._asked[0]
-            if self._is_removed and request.opcode == OpCode.RECONFIG:
+            is_removed = self._node.has_stable_members and not self._node.membership.is_voter
+            if is_removed and request.opcode == OpCode.RECONFIG:
                 self._asked.popleft()
                 yield replica, ChangeReply(request.token, 0, ConnectionLoss.code, b"")
                 continue
@@ -141,11 +140,6 @@ class Changes:
         """The newest configuration in the log, even if it is uncommitted."""
         assert self._node.configuration is not None, "a leader has a configuration"
         return self._node.configuration
-
-    @property
-    def _is_removed(self) -> bool:
-        """Whether this leader is no voter any more, and only waits for a successor."""
-        return self._node.has_stable_members and not self._node.membership.is_voter
 
     def _answer(
         self, request: ChangeRequest, now_ms: int, version: int, levels: Mapping[int, int]
@@ -205,18 +199,12 @@ class Changes:
         if away := [m.id for m in changed.members if m.id in levels]:
             reason = f"replica {away[0]} is away, and may still run the first release"
             raise _RefusedError(ReconfigDisabled, f"{reason}: start it, or remove it")
-        if reason := self._node.why_not(changed) or self._why_no_heir(changed):
+        reason = self._node.why_not(changed)
+        if not reason and self._node.disk[0] not in changed.voters():
+            reason = self._why_no_election(changed)  # writes would stop without a successor
+        if reason:
             raise _RefusedError(NewConfigNoQuorum, reason)
         return changed
-
-    def _why_no_heir(self, configuration: Configuration) -> str:
-        """If this leader is to lose its vote, say which voters are missing to elect a successor.
-
-        Without a successor, writes would stop when the change is done.
-        """
-        own = configuration.member(self._node.disk[0])
-        is_voter = own is not None and own.role == MemberRole.VOTER
-        return "" if is_voter else self._why_no_election(configuration)
 
     def _why_no_election(self, configuration: Configuration) -> str:
         disks = self._disks() | dict([self._node.disk])
@@ -226,7 +214,6 @@ class Changes:
         return f"nobody else could be elected: {missing} is missing or behind" if missing else ""
 
     def _hand_over(self, heir: int, *, is_trial: bool) -> None:
-        """Let another replica lead."""
         if heir == self._node.disk[0]:
             return
         membership = self._node.membership
@@ -272,9 +259,8 @@ class Changes:
         index = self._node.change(configuration)
         voters = ", ".join(map(str, configuration.voters()))
         news = "; ".join(news_in(configuration, now))
-        self._tell(
-            f"the ensemble changes: {news}. Voters: {voters}; quorums: {configuration.quorums}"
-        )
+        quorums = configuration.quorums
+        self._tell(f"the ensemble changes: {news}. Voters: {voters}; quorums: {quorums}")
         return index
 
     def forget(self) -> None:
@@ -348,7 +334,6 @@ class Changes:
         return [each for each in (self._settings.addresses if own else None, others) if each]
 
     def _attempt(self, configuration: Configuration) -> bool:
-        """Propose a configuration if that is possible now; a later tick tries again."""
         try:
             self._propose(configuration)
         except (ChangeRefusedError, NotLeading, Backlogged):

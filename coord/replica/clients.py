@@ -174,10 +174,6 @@ class Clients(Audience):
         for connection in list(self.connections):
             connection.abort()
 
-    def installed(self, machine: StateMachine) -> None:
-        """Serve the state of a snapshot from now on; call `close_all` before."""
-        self.machine = machine
-
     # ------------------------------------------------------------------------------- requests
 
     def received(self, connection: Connection, data: bytes) -> None:
@@ -227,10 +223,14 @@ class Clients(Audience):
             self._ping(connection, xid)
             return
         self._asked_ms = self.now_ms
-        if opcode in WRITES:
-            self._write(connection, xid, opcode, frame)
-        elif opcode in (AUTH, SASL):
+        if opcode in (AUTH, SASL):
             self._authenticate(connection, xid, opcode, frame)
+        elif self.require_auth and not self._has_authenticated(connection):
+            self.refusal_log.say(connection.address, UNAUTHENTICATED)
+            connection.write(encode_reply(xid, 0, AUTH_REQUIRED), 1)
+            connection.finish()
+        elif opcode in WRITES:
+            self._write(connection, xid, opcode, frame)
         elif opcode in (SYNC, RECONFIG, ALTER):
             self._ask_leader(connection, xid, opcode, frame)
         elif connection.queue:
@@ -247,8 +247,6 @@ class Clients(Audience):
 
     def _read(self, connection: Connection, xid: int, opcode: int, frame: bytes, zxid: int) -> None:
         """Answer a read from the present state, whose zxid is `zxid`."""
-        if self.require_auth and self._refuse_unauthenticated(connection, xid):
-            return
         if len(frame) >= PART_BYTES_MIN and opcode in SET_WATCHES:
             # More parts may follow. If the connection breaks before them, the client resumes from
             # the newest zxid that it saw, and would miss earlier changes under its other watches.
@@ -283,8 +281,6 @@ class Clients(Audience):
             self.back_pressure.spent(connection, self._clock() - begun_ms, self.now_ms)
 
     def _write(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
-        if self.require_auth and self._refuse_unauthenticated(connection, xid):
-            return
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
         queue = connection.queue
         if queue and not self.back_pressure.may_write(request, frame, self.machine):
@@ -320,45 +316,39 @@ class Clients(Audience):
 
     def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
-        if self.require_auth and self._refuse_unauthenticated(connection, xid):
-            return
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
         try:
-            body = self.machine.answer(connection.caller, opcode, frame)
+            body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
             connection.add(request)
             self._answer(request, error.code)
             return
-        assert isinstance(body, bytes), "this reply is never built in slices"
         connection.add_sync(request)
         if opcode == SYNC:
             self.barriers.add(request, body)
-            return
-        if self._audit is not None:
+        else:
             request.audited = frame
-        self.pending_changes.add(request, body)
+            self.pending_changes.add(request, body)
 
     def _authenticate(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         try:
-            body = self.machine.answer(connection.caller, opcode, frame)
+            body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
             self.refusal_log.say(connection.address, str(error))
             connection.write(encode_reply(xid, 0, error.code, NO_TOKEN if opcode == SASL else b""))
             if error.code != MARSHALLING_ERROR:
                 connection.finish()
             return
-        assert isinstance(body, bytes), "this reply is never built in slices"
         connection.identify()
         connection.write(encode_reply(xid, 0, 0, body))
 
-    def _refuse_unauthenticated(self, connection: Connection, xid: int) -> bool:
-        """Close a connection that lacks what `require_auth` demands; return whether it did."""
-        if any(each.scheme in self.require_auth for each in connection.caller.identities):
-            return False
-        self.refusal_log.say(connection.address, UNAUTHENTICATED)
-        connection.write(encode_reply(xid, 0, AUTH_REQUIRED), 1)
-        connection.finish()
-        return True
+    def _has_authenticated(self, connection: Connection) -> bool:
+        return any(each.scheme in self.require_auth for each in connection.caller.identities)
+
+    def _whole_answer(self, connection: Connection, opcode: int, frame: bytes) -> bytes:
+        body = self.machine.answer(connection.caller, opcode, frame)
+        assert isinstance(body, bytes), "this reply is never built in slices"
+        return body
 
     def _log_misuse(
         self, connection: Connection, opcode: int, frame: bytes, error: ZooKeeperError
@@ -407,7 +397,6 @@ class Clients(Audience):
             pressure.release(connection)
 
     def _begin_parked(self, connection: Connection) -> None:
-        """Handle a connection's parked requests until one has to wait again."""
         unsent_bytes, parked = connection.outbox_bytes, len(connection.parked)
         while connection.parked and self.back_pressure.may_begin(connection):
             self._request(connection, connection.unpark())
@@ -432,9 +421,7 @@ class Clients(Audience):
             return
         is_reconfigured = not error and request.opcode == RECONFIG
         if is_reconfigured:
-            answer = self.machine.answer(connection.caller, GET_DATA, READ_CONFIGURATION)
-            assert isinstance(answer, bytes), "this reply is never built in slices"
-            body = answer
+            body = self._whole_answer(connection, GET_DATA, READ_CONFIGURATION)
         self._log_audit(request, self.machine.zxid, error, body)
         # A replica that was removed cannot delay the reply: it is about to end.
         if is_reconfigured and b"server.%d=" % self.origin.replica in body:
@@ -542,7 +529,7 @@ class Clients(Audience):
         """Answer a closeSession: the last ephemeral znode of its session is gone."""
         closing = self._closing.pop(session_id, None)
         if closing is not None:
-            self._answer(closing[0], closing[1])
+            self._answer(*closing)
 
     def session_attached(self, session_id: int, attachment: int) -> None:
         """Cut the older connection of a session that has a new attachment."""

@@ -14,7 +14,7 @@ from librt.strings import read_i32_be
 
 from coord.operations.batch import operation_head
 from coord.operations.context import Caller
-from coord.replica.outbox import NOWHERE, Outbox, SlicedReply, Transport
+from coord.replica.outbox import FINISH_MS, NOWHERE, Outbox, SlicedReply, Transport
 from coord.wire.connection import ServerConnection, ServerEvent
 from coord.wire.frames import FRAME_BYTES_MAX, encode_reply
 from coord.wire.numbers import OpCode
@@ -31,7 +31,6 @@ OUTBOX_PAUSE_BYTES: Final = 256 << 10
 """With this much unsent, further requests are parked: the kernel holds enough for any network."""
 OUTBOX_STOP_BYTES: Final = 4 << 20
 """With this much unsent, the connection is not read from: pings would still add to it."""
-
 KEPT_PAUSE_BYTES: Final = 64 << 10
 """With this much received before there is a session, the connection is not read from."""
 
@@ -54,7 +53,6 @@ class InFlightRequest:
         self.audited: bytes | None = None
         """The request's frame, if its outcome goes to the audit log."""
         self.reply: bytes | None = None
-        """The frame of the reply, once it is known."""
         self.reads_bytes = 0
         """The estimated size of the replies to the queued reads right before it."""
         self.answer: tuple[int, bytes] | None = None
@@ -72,7 +70,6 @@ class Connection(Outbox):
         now_ms: int,
         request_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
-        """`address` is the client's `host:port`."""
         super().__init__(transport, identities)
         self.address = address
         self.protocol = ServerConnection(request_bytes_max)
@@ -83,13 +80,11 @@ class Connection(Outbox):
         self.queue: deque[InFlightRequest | bytes] = deque()
         self.queue_bytes = 0
         self.owed_bytes = 0
-        """The sum of the queued requests' `reads_bytes`."""
         self.longest_write = 0
         """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
         """The unanswered sync in the queue; all requests behind it are parked."""
         self.parking = False
-        """Whether new requests go to `parked`."""
         self.parked: deque[bytes] = deque()
         """They count in `queue_bytes`."""
         self.paused = False
@@ -105,19 +100,16 @@ class Connection(Outbox):
         self.ending = False
         """Further requests are ignored: the client has sent closeSession, or is cut off."""
         self.closed = False
+        self.finishing_ms = -1
+        """Since when a closing connection has waited for its client to read; -1: it has not."""
 
     def _have_no_session(self, identities: tuple[Id, ...]) -> None:
-        self.caller = Caller(
-            session_id=0, identities=identities, watcher=self, deliver=self.deliver
-        )
+        self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
         self.session_id = self.attachment = self.timeout_ms = 0
         self.resumed_zxid = 0
         """The newest zxid that the client has seen in the session that it resumes."""
-        self.is_local = False
-        """Whether only this replica knows the session; see `local_sessions`."""
-        self.accepts_read_only = False
-        self.is_read_only = False
-        """Whether the client was admitted only to read; see `admission`."""
+        self.is_local = self.is_read_only = self.accepts_read_only = False
+        """See `local_sessions` and `admission`."""
         self.head = b""
         """Start of every operation of this connection: session, attachment, identities."""
         self.lease_lost_ms = -1
@@ -313,16 +305,18 @@ class Connection(Outbox):
         self.ending = True
         super().finish(fault)
 
-    def abort(self) -> None:
+    def abort(self, fault: str = "") -> None:
         """Forget all requests, and close without sending what is left."""
         self.queue.clear()
         self.drop_parked()
-        super().abort()
+        super().abort(fault)
 
     def is_overdue(self, now_ms: int, *, has_lease: bool) -> bool:
         """Whether the greeting, the sending of the last reply or the lease is overdue."""
         if self.close_when_sent:
-            return self.is_finish_overdue(now_ms)
+            if self.finishing_ms < 0:
+                self.finishing_ms = now_ms
+            return now_ms - self.finishing_ms > FINISH_MS
         if not self.timeout_ms:
             return now_ms - self.opened_ms > GREETING_MS
         if has_lease:

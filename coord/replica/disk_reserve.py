@@ -36,6 +36,12 @@ UNDER_WAY_SHARE: Final = 8
 CHANGES_MAX: Final = 20
 """The newest changes are kept until they are logged."""
 MIB: Final = 1 << 20
+ENSEMBLE: Final = "the disks"
+SHORT_ENSEMBLE: Final = (
+    "the disks of too many replicas are nearly full: no replication quorum has room;"
+    " clients' writes are refused, except deletes"
+)
+ROOMY_ENSEMBLE: Final = "a replication quorum has room again"
 
 
 @frozen
@@ -65,7 +71,6 @@ class Volume:
 
     def __init__(self, disk: str, file: str) -> None:
         self.disk = disk
-        """Its name in the log."""
         self._file = file
         self.space: Space | None = None
         self.is_short = False
@@ -104,9 +109,8 @@ class Volume:
         kept = f"the last {reserve // MIB} MiB are for deletes"
         if room - space.unflushed_bytes >= reserve + reserve // 4:
             kept = f"{reserve // 2 // MIB} MiB must be free on the volume itself"
-        return (
-            f"{self.disk} is nearly full: {free}; {kept}, and other writes of clients are refused"
-        )
+        kept += ", and other writes of clients are refused"
+        return f"{self.disk} is nearly full: {free}; {kept}"
 
 
 @frozen
@@ -117,7 +121,6 @@ class RoomChange:
     """Its name; ENSEMBLE for the disks of all replicas together."""
     is_short: bool
     sentence: str
-    """The log line."""
 
 
 class DiskReserve:
@@ -128,8 +131,6 @@ class DiskReserve:
         self.log = Volume("the log's disk", "the log's file")
         """Never measured if the log is on the volume of the data folder."""
         self.volumes = (self.data, self.log)
-        self.is_short = False
-        """A disk of this replica is nearly full."""
         self.is_ensemble_short = False
         """The leader says that no replication quorum has room."""
         self.is_refused = False
@@ -149,7 +150,7 @@ class DiskReserve:
         volume.looked(space)
         if volume.is_short != was_short:
             self._changes.append(RoomChange(volume.disk, volume.is_short, volume.sentence()))
-        self._conclude()
+        self.is_refused = self.is_short or self.is_ensemble_short
 
     def told(self, *, is_ensemble_short: bool) -> None:
         """Take what the leader's echo says (rule 2)."""
@@ -157,7 +158,12 @@ class DiskReserve:
             sentence = SHORT_ENSEMBLE if is_ensemble_short else ROOMY_ENSEMBLE
             self._changes.append(RoomChange(ENSEMBLE, is_ensemble_short, sentence))
         self.is_ensemble_short = is_ensemble_short
-        self._conclude()
+        self.is_refused = self.is_short or is_ensemble_short
+
+    @property
+    def is_short(self) -> bool:
+        """A disk of this replica is nearly full."""
+        return self.data.is_short or self.log.is_short
 
     @property
     def is_filling(self) -> bool:
@@ -179,19 +185,7 @@ class DiskReserve:
         self._changes.clear()
         return changes
 
-    def _conclude(self) -> None:
-        self.is_short = self.data.is_short or self.log.is_short
-        self.is_refused = self.is_short or self.is_ensemble_short
-
     def warnings(self) -> tuple[str, ...]:
         """Return a line for each present shortage."""
         own = tuple(volume.sentence() for volume in self.volumes if volume.is_short)
         return (*own, SHORT_ENSEMBLE) if self.is_ensemble_short else own
-
-
-ENSEMBLE: Final = "the disks"
-SHORT_ENSEMBLE: Final = (
-    "the disks of too many replicas are nearly full: no replication quorum has room;"
-    " clients' writes are refused, except deletes"
-)
-ROOMY_ENSEMBLE: Final = "a replication quorum has room again"

@@ -32,6 +32,8 @@ from coord.replica.transfers import SnapshotStore
 
 WAIT_MS: Final = 2000
 """Reports arrive every 100 ms."""
+ASK_EVERY_MS: Final = 500
+"""The leader may have to write a checkpoint before it can answer."""
 
 
 class StateDiffersError(Exception):
@@ -87,10 +89,6 @@ class DivergenceCheck:
         return 0
 
 
-ASK_EVERY_MS: Final = 500
-"""The leader may have to write a checkpoint before it can answer."""
-
-
 class Reload:
     """Fetches a snapshot for a replica without a trusted state."""
 
@@ -117,7 +115,8 @@ class Reload:
             if self._node.has_stored(received):
                 return received
             if not self._node.holds(received):
-                self._discard(received)  # the log has changed
+                self._received = None  # the log has changed
+                self._trees.discard(received.name)
             return None
         is_due = now_ms - self._asked_ms >= ASK_EVERY_MS
         if leader and is_due and not is_receiving:
@@ -131,9 +130,5 @@ class Reload:
             self._node.snapshot_received(snapshot)
             return
         if self._received is not None:
-            self._discard(self._received)
+            self._trees.discard(self._received.name)
         self._received = snapshot
-
-    def _discard(self, snapshot: InstalledSnapshot) -> None:
-        self._received = None
-        self._trees.discard(snapshot.name)

@@ -17,7 +17,6 @@ from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import Id
 
 
-
 @frozen(kw_only=True)
 class ClientLimits:
     """What a replica allows its clients. Where a limit is 0 by default, 0 means no limit."""

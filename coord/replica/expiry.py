@@ -29,6 +29,11 @@ from typing import Final
 
 from coord.frozen import define
 
+PRECISION: Final = 256
+"""The age of a write is known to 1/256 of itself."""
+NOTES_MAX: Final = 4096
+"""Enough for years at that precision."""
+
 
 @define
 class _Watched:
@@ -170,12 +175,6 @@ class SessionExpiry:
         if left_ms <= 0:
             return watched.heard_ms + timeout_ms
         return min(home.received_ms + timeout_ms + self._lease_ms, now_ms + left_ms)
-
-
-NOTES_MAX: Final = 4096
-"""Enough for years at the precision below."""
-PRECISION: Final = 256
-"""An age is known to 1/256 of itself."""
 
 
 class WriteAges:

@@ -26,12 +26,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
-import attrs
-
 from coord.consensus.configuration import has_replaced, shown_number
 from coord.consensus.effects import Effects
 from coord.consensus.fast_voter import VOTES_BYTES_MAX
-from coord.consensus.log import NO_PROGRESS, DiskProgress
+from coord.consensus.log import DiskProgress
 from coord.consensus.membership import Disk
 from coord.consensus.messages import (
     Ack,
@@ -51,20 +49,15 @@ REASON_MAX: Final = 500
 OUTBOX_BYTES_MAX: Final = 128 << 20
 """A link with more unsent is cut, and its peer later catches up from the log. Consensus bounds what
 it has in flight, so only a dead link gets here."""
-
 BUSY_BYTES: Final = 256 << 10
 """With more unsent, clients' writes wait. Heartbeat replies and reports would be late behind them,
 and a follower that is not heard loses its clients' sessions."""
-
 RIVAL_MS: Final = 2000
 """After this long a silence, the leader lets another process with the same id replace a peer: the
 first process may hang for good."""
-
 REFUSAL_MS: Final = 30_000
 """A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
-
 ONE_ID: Final = "two run with one id. Stop the wrong one, or correct its id"
-
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
 """With more unsent, a peer gets no Offer. That is more than is ever undecided, so the other voters
 decide without the peer, and it gets the entries from the leader."""
@@ -227,6 +220,9 @@ class Links:
         """The format level in force; 0: not known yet."""
         self.mute: set[int] = set()
         """Replicas whose address accepts connections, but does not answer."""
+        self._held: deque[tuple[int, int, bytes]] = deque()
+        """The frames that wait for a flush, each with the number of its Persist and its peer."""
+        self._stored = 0
 
     def dialed(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> Link:
         """Begin the handshake on a link that this replica has opened."""
@@ -297,17 +293,16 @@ class Links:
             )
         if refusal.ground == RefusalGround.FOREIGN:
             self._meet_foreign(link.peer, is_replaced=refusal.is_replaced)
-        if refusal.ground in (RefusalGround.FOREIGN, RefusalGround.REMOVED):
-            self._refused_by.add(link.peer)
-            if self._refused_by.issuperset(self._node.others):
-                if refusal.ground == RefusalGround.REMOVED:
-                    if not self._node.has_joined:
-                        return
-                    raise RemovedError(self._own_id)
-                raise ForeignEnsembleError(
-                    "the data folder belongs to another ensemble: "
-                    f"all other replicas refuse it ({reason})"
-                )
+        elif refusal.ground != RefusalGround.REMOVED:
+            return
+        self._refused_by.add(link.peer)
+        if not self._refused_by.issuperset(self._node.others):
+            return
+        if refusal.ground == RefusalGround.FOREIGN:
+            why = f"all other replicas refuse it ({reason})"
+            raise ForeignEnsembleError(f"the data folder belongs to another ensemble: {why}")
+        if self._node.has_joined:
+            raise RemovedError(self._own_id)
 
     def tick(self, now_ms: int, level: int) -> None:
         """Take the format level in force, and forget old refusals: their senders may be gone."""
@@ -351,6 +346,32 @@ class Links:
         link.unanswered_bytes += len(frame)
         link.transport.send(frame)
 
+    def send_all(self, effects: Effects) -> None:
+        """Send the node's messages: at once, or when the Persist that they depend on is flushed."""
+        last_message: object = None
+        frame = b""  # one message for several peers is encoded once
+        for peer, message in effects.send:
+            if type(message) is Offer and self.is_busy(peer, OFFERED_BYTES_MAX):
+                continue
+            if message is not last_message:
+                last_message, frame = message, encode(message)
+            self.send(peer, frame)
+        for number, peer, message in effects.send_when_stored:
+            if message is not last_message:
+                last_message, frame = message, encode(message)
+            if number <= self._stored:
+                self.send(peer, frame)
+            else:
+                self._held.append((number, peer, frame))
+
+    def stored(self, number: int) -> None:
+        """Send the messages that waited for the persists up to this number."""
+        self._stored = number
+        held = self._held
+        while held and held[0][0] <= number:
+            _number, peer, frame = held.popleft()
+            self.send(peer, frame)
+
     def is_busy(self, peer: int, unsent_bytes: int = BUSY_BYTES) -> bool:
         """Whether the link to a peer has a backlog of more than `unsent_bytes`."""
         link = self.ready.get(peer)
@@ -370,13 +391,11 @@ class Links:
         link.transport.send(encode(hello))
 
     def _refuse(self, link: Link, refusal: LinkRefusal) -> None:
-        """Tell the other side why, and close."""
         self._warn(f"refused a replica: {refusal.reason}")
         link.transport.send(encode(refusal))
         link.transport.close()
 
     def _objection(self, link: Link, hello: Hello) -> LinkRefusal | None:
-        """Return the refusal of a Hello; None if the Hello is accepted."""
         who = f"replica {hello.sender} at {_place(link)}"
         mistake = self._mistake(link, hello)
         node, ours, theirs = self._node, self._node.ensemble, hello.ensemble
@@ -459,7 +478,6 @@ def _place(link: Link) -> str:
 
 
 def _lack(shown: DiskProgress, known: DiskProgress) -> str:
-    """Say what a data folder lacks."""
     if shown.promised < known.promised:
         return f"it has promised epoch {shown.promised:x}, and had promised {known.promised:x}"
     if shown.current_epoch < known.current_epoch:
@@ -467,7 +485,7 @@ def _lack(shown: DiskProgress, known: DiskProgress) -> str:
     return f"its log ends at entry {shown.last_index}, and went to {known.last_index}"
 
 
-_NOTHING_SAID: Final = attrs.astuple(NO_PROGRESS)
+_NOTHING_SAID: Final = (0, -1, -1)
 
 
 class RollbackGuard:
@@ -520,38 +538,3 @@ class RollbackGuard:
         disk = peer, message.disk_id
         if said > self._heard.get(disk, _NOTHING_SAID):
             self._heard[disk] = said
-
-
-class DurableSends:
-    """Sends the node's messages: at once, or when the persist that they depend on is flushed."""
-
-    def __init__(self, links: Links) -> None:
-        self._links = links
-        self._held: deque[tuple[int, int, bytes]] = deque()
-        self._stored = 0
-
-    def stored(self, number: int) -> None:
-        """Send the messages that waited for the persists up to this number."""
-        self._stored = number
-        held = self._held
-        while held and held[0][0] <= number:
-            _number, peer, frame = held.popleft()
-            self._links.send(peer, frame)
-
-    def send(self, effects: Effects) -> None:
-        """Send or hold the messages; one message for several peers is encoded once."""
-        last_message: object = None
-        frame = b""
-        for peer, message in effects.send:
-            if type(message) is Offer and self._links.is_busy(peer, OFFERED_BYTES_MAX):
-                continue
-            if message is not last_message:
-                last_message, frame = message, encode(message)
-            self._links.send(peer, frame)
-        for number, peer, message in effects.send_when_stored:
-            if message is not last_message:
-                last_message, frame = message, encode(message)
-            if number <= self._stored:
-                self._links.send(peer, frame)
-            else:
-                self._held.append((number, peer, frame))

@@ -1,8 +1,4 @@
-"""A replica's counts and durations, for metrics and four-letter words.
-
-Histograms have fixed bounds and cost next to nothing to fill. The four-letter words report least,
-mean and greatest as latency.
-"""
+"""A replica's counts and durations, for metrics and four-letter words."""
 
 from bisect import bisect_right
 from collections import deque
@@ -27,9 +23,7 @@ class Durations:
     def __init__(self) -> None:
         self.counts = [0] * (len(BOUNDS_MS) + 1)
         self.count = 0
-        self.sum_ms = 0.0
-        self.least_ms = 0.0
-        self.greatest_ms = 0.0
+        self.sum_ms = self.least_ms = self.greatest_ms = 0.0
 
     def add(self, took_ms: float, count: int = 1) -> None:
         """Add `count` durations of `took_ms` each.
@@ -63,7 +57,6 @@ class Latency:
 
     def __init__(self) -> None:
         self._before = Durations()
-        """The durations before the last `restart`."""
         self._short = [0] * SHORT_MS
         self._long = Durations()
 
@@ -82,9 +75,8 @@ class Latency:
 
     def durations(self) -> Durations:
         """Return all durations."""
-        found = Durations()
+        found = self.recent()
         found.include(self._before)
-        found.include(self.recent())
         return found
 
     def recent(self) -> Durations:
@@ -138,7 +130,6 @@ class Measurements:
         self.process = process
         self.disk_use = disk_use
         self.log_syncs = Durations()
-        """Flushes of the log."""
         self.rounds = Latency()
         """Input that arrives during a round waits for that long."""
         self.elections = Durations()
@@ -147,7 +138,7 @@ class Measurements:
         """Recent zxids, each with the digest after it."""
         self._digest_number = -1
         self.reset_at = RequestCounts()
-        """The counts at the last `srst`."""
+        """The counts at the last `srst`; the four-letter words count from there."""
         self._leaderless_ms = -1
 
     def applied(self, machine: StateMachine) -> None:
@@ -160,10 +151,6 @@ class Measurements:
             if self._digest_number >= 0:
                 self.digests.append((machine.zxid, machine.digest))
             self._digest_number = number
-
-    def reset(self, counts: RequestCounts) -> None:
-        """Let the four-letter words count from here on."""
-        self.reset_at = counts
 
     def led_by(self, leader: int, now_ms: int) -> None:
         """Note a new established leader, or the loss of the old one (0)."""

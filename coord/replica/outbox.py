@@ -73,20 +73,15 @@ NOWHERE: Final = Nowhere()
 class SlicedReply:
     """A long reply that is being built; it holds its place in the output."""
 
-    __slots__ = ("gathered_bytes", "outbox", "parts", "slices")
-
     def __init__(self, outbox: "Outbox", slices: Slices) -> None:
         self.outbox = outbox
         self.slices = slices
         self.gathered_bytes = 0
         self.parts: list[bytes] | None = None
-        """The finished reply; None until then."""
 
 
 class WatchEvent:
     """The notification of one change, and the ACL that says who may get it."""
-
-    __slots__ = ("acl", "frame", "number")
 
     def __init__(self, number: int, frame: bytes, acl: bytes) -> None:
         self.number = number
@@ -98,13 +93,10 @@ class WatchEvent:
 class EventFeed:
     """Events for many connections, which fetch them later: see `fan_out`."""
 
-    __slots__ = ("caught_up", "events")
-
     def __init__(self) -> None:
         self.events: list[WatchEvent] = []
         self.caught_up: list[Outbox] = []
-        """The outboxes that have fetched all events, and must follow the feed again when it
-        grows."""
+        """The outboxes that have fetched all events; they follow the feed again when it grows."""
 
 
 class Outbox:
@@ -123,14 +115,13 @@ class Outbox:
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
         self.unsent_parts = 0
-        """How many objects the driver holds unsent."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
         """Raised while a long reply is unsent, which alone may exceed the constant."""
         self.held: deque[SlicedReply | bytes] = deque()
         """The output from the first unfinished long reply on."""
         self.held_bytes = 0
         self.dirty = False
-        """Whether the transport was woken since the last `take_output`."""
+        """Whether the transport was put into `woken` since the last `take_output`."""
         self.has_taken = False
         """Whether the client has read anything since the last tick."""
         self.stuck_ms = 0
@@ -140,8 +131,6 @@ class Outbox:
         """Nothing more is sent."""
         self.fault = ""
         """Why the connection is being closed; it is logged then."""
-        self.finishing_ms = -1
-        """Since when a closing connection has waited for its client to read; -1: it has not."""
 
     def write(self, data: bytes, replies: int = 0) -> None:
         """Append bytes that hold this many replies, unless the connection is closing."""
@@ -151,7 +140,10 @@ class Outbox:
         if not self.held:
             self.write_first(data)
         elif not self.close_when_sent:
-            self._write_behind(data)
+            self.held.append(data)
+            self.held_bytes += len(data)
+            if self.held_bytes > OUTBOX_BYTES_MAX:
+                self.abort("events pile up behind a long reply")
 
     def write_first(self, data: bytes) -> None:
         """Append bytes ahead of the unfinished long replies."""
@@ -208,13 +200,6 @@ class Outbox:
         self.catch_up()
         self.held.append(reply)
 
-    def _write_behind(self, data: bytes) -> None:
-        self.held.append(data)
-        self.held_bytes += len(data)
-        if self.held_bytes > OUTBOX_BYTES_MAX:
-            self.fault = "events pile up behind a long reply"
-            self.abort()
-
     def release(self) -> None:
         """Move finished long replies, and what was held behind them, to the output."""
         held = self.held
@@ -234,11 +219,6 @@ class Outbox:
                 self.sent_count += 1
             held.popleft()
         self.wake()
-
-    @property
-    def sliced_count(self) -> int:
-        """How many long replies are held."""
-        return sum(isinstance(item, SlicedReply) for item in self.held)
 
     def is_full(self, portion: int) -> bool:
         """Whether more than `portion` is unsent, or a long reply is unfinished."""
@@ -284,11 +264,11 @@ class Outbox:
             self.dirty = True
             self._woken.append(self.transport)
 
-    def abort(self) -> None:
+    def abort(self, fault: str = "") -> None:
         """Close without sending what is left."""
         self.cut = True
         self.drop_output()
-        self.finish()
+        self.finish(fault)
 
     def drop_output(self) -> None:
         """Forget all output, and the unfinished long replies."""
@@ -301,12 +281,6 @@ class Outbox:
         self.held.clear()
         self.held_bytes = 0
 
-    def is_finish_overdue(self, now_ms: int) -> bool:
-        """Whether the client has left its last reply unread for FINISH_MS."""
-        if self.finishing_ms < 0:
-            self.finishing_ms = now_ms
-        return now_ms - self.finishing_ms > FINISH_MS
-
 
 class SlicedReplies:
     """The long replies that one replica is building."""
@@ -315,7 +289,6 @@ class SlicedReplies:
         self._under_way: deque[SlicedReply] = deque()
 
     def __bool__(self) -> bool:
-        """Whether there is a slice to make."""
         return bool(self._under_way)
 
     @property
@@ -325,10 +298,9 @@ class SlicedReplies:
 
     def begin(self, outbox: Outbox, slices: Slices) -> None:
         """Reserve a reply's place and make its first slice; `slices` returns whole frames."""
-        if outbox.sliced_count >= SLICED_MAX:
+        if sum(isinstance(item, SlicedReply) for item in outbox.held) >= SLICED_MAX:
             slices.close()
-            outbox.fault = f"it has asked for more than {SLICED_MAX} long replies between writes"
-            outbox.abort()
+            outbox.abort(f"it has asked for more than {SLICED_MAX} long replies between writes")
             return
         reply = SlicedReply(outbox, slices)
         outbox.hold(reply)

@@ -8,7 +8,7 @@ does so at `due_ms`. The round does all that follows from the input:
 
 Rules:
 
-1. A message that vouches for the disk leaves only after `stored`: see `DurableSends` in `links`.
+1. A message that vouches for the disk leaves only after `stored`: see `Links.send_all`.
 2. The state machine applies only committed entries, in order, each once.
 3. Writes go only to an established leader. A new leader gets all pending writes again.
 4. A state that is wrong or damaged is not served: the driver starts again without a state, see
@@ -37,7 +37,7 @@ from coord.replica.divergence import Reload
 from coord.replica.driver import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
 from coord.replica.leases import NEVER, ReadBarriers, ReplicaLease
-from coord.replica.links import DurableSends, Link, Links, RemovedError
+from coord.replica.links import Link, Links, RemovedError
 from coord.replica.long_steps import LongSteps
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
@@ -86,7 +86,6 @@ class Replica:
         draw: Callable[[int, int], int],
         measurements: Measurements | None = None,
     ) -> None:
-        """`draw(low, high)` returns a random number of that range, both ends included."""
         self.settings = settings
         self.id: int = settings.node.id
         self._driver = driver
@@ -113,7 +112,6 @@ class Replica:
         )
         self.node = node = _node_of(settings.node, recovered, draw, driver.now_ms())
         self.links = links = Links(node, driver.complain)
-        self._durable_sends = DurableSends(links)
         self._silence = SilenceWatch(node, links, settings.node.election_ms)
         self.idleness = Idleness(settings.node, node, lease, links)
         self.reload = Reload(node, links, trees, is_needed=recovered.lacks_state)
@@ -154,7 +152,7 @@ class Replica:
             ChangeReply: self._change_answered,
             MemberAddresses: self.changes.placed,
             Ping: self._silence.pinged,
-            Pong: self._silence.ponged,
+            Pong: lambda _peer, _pong: None,  # `Link.hear` has noted it
             **self.transfers.receivers,
         }
 
@@ -187,7 +185,7 @@ class Replica:
         if command in ("crst", "connection_stat_reset"):
             self.clients.reset_connection_counts()
         elif command in ("srst", "stat_reset"):
-            self.measurements.reset(self.clients.request_counts())
+            self.measurements.reset_at = self.clients.request_counts()
             self.clients.latency.restart()
 
     # ---------------------------------------------------------------------------------- rounds
@@ -240,7 +238,6 @@ class Replica:
         return persists
 
     def _tick(self) -> None:
-        """Do what depends on time alone."""
         now_ms = self.now_ms
         if now_ms - self._reported_ms >= self.settings.node.heartbeat_ms:
             self._reported_ms = now_ms
@@ -275,8 +272,7 @@ class Replica:
         """Send on writes and questions, and carry out the node's effects, until nothing is left."""
         node, changes = self.node, self.clients.pending_changes
         while True:
-            leader = (node.leader or 0) if node.established else 0
-            epoch = node.epoch if node.established else 0
+            leader, epoch = (node.leader or 0, node.epoch) if node.established else (0, 0)
             if leader != self._leader or epoch != self._leader_epoch:
                 self._led_by(leader, epoch)
             if not self._unapplied:
@@ -346,7 +342,7 @@ class Replica:
     def stored(self, number: int) -> None:
         """Note that the persists up to this number are durable."""
         self.node.stored(number)
-        self._durable_sends.stored(number)
+        self.links.stored(number)
         self.writes.stored(self.now_ms)
 
     def _tell(self, replica: int, message: Any) -> None:
@@ -360,7 +356,7 @@ class Replica:
 
     def _carry_out(self, effects: Effects) -> None:
         """Do what the node asks for, in the order that `consensus.effects` fixes."""
-        self._durable_sends.send(effects)
+        self.links.send_all(effects)
         if effects.persist:
             self._persists += effects.persist
         if effects.apply:
@@ -421,7 +417,7 @@ class Replica:
         self._long_steps.stop()
         store = self._driver.install()
         self.machine = _machine_of(store, self.machine.watches, self.settings, self._driver)
-        self.clients.installed(self.machine)
+        self.clients.machine = self.machine
         self.origin.forget(*self.machine.origin(self.id))
         self.applied = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         self.configuration = snapshot.configuration.encode()

@@ -154,11 +154,8 @@ class SessionTracker:
         # The leader of an older release sends no time.
         self._leader_ahead_ms = (echo.time_ms or self._wall_ms()) - now_ms
         self._disk_reserve.told(is_ensemble_short=echo.is_short)
-        self._unechoed = {
-            session: first_ms
-            for session, first_ms in self._unechoed.items()
-            if first_ms > echo.sent_ms
-        }
+        listed = self._unechoed.items()
+        self._unechoed = {each: first_ms for each, first_ms in listed if first_ms > echo.sent_ms}
         if echo.differs_at:
             raise StateDiffersError(
                 f"the state of replica {self._origin.replica} differs from the leader's "

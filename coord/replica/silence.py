@@ -52,9 +52,6 @@ class SilenceWatch:
         """Answer a Ping; the Pong expects no answer."""
         self._links.ready[peer].transport.send(encode(Pong()))
 
-    def ponged(self, _peer: int, _pong: Pong) -> None:
-        """Do nothing: `Link.hear` has noted the message."""
-
     def _acknowledge(self, link: Link) -> None:
         """Note that part of a frame has arrived (rule 3)."""
         link.is_arriving = False

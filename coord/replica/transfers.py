@@ -46,14 +46,12 @@ from coord.replica.messages import (
 )
 
 CATCHING_UP_ENTRIES_MAX: Final = 100_000
-"""After a snapshot, the sender keeps its log for the peer until it has grown by this many entries,
-or by as many as during the transfer. A slower peer would never catch up."""
 CATCHING_UP_BYTES_MAX: Final = 256 << 20
-"""The same in bytes: an entry can have a megabyte and more."""
+"""After a snapshot, the sender keeps its log for the peer until the log has grown by either limit,
+or by as much as during the transfer. A slower peer would never catch up."""
 AWAY_ENTRIES_MAX: Final = 10_000
-"""The same for a peer whose link is gone: it may come back soon, or never."""
 AWAY_BYTES_MAX: Final = 128 << 20
-"""The same in bytes."""
+"""The same for a peer whose link is gone: it may come back soon, or never."""
 STANDSTILL_MS_MAX: Final = 300_000
 """How long one side waits for the other: a disk that hangs for two minutes costs less than sending
 a large tree again."""
@@ -75,7 +73,6 @@ class SnapshotSource(Protocol):
     """A consistent view of the last checkpoint, read in order."""
 
     point: LogPosition
-    """The last entry that the snapshot includes."""
     configuration: bytes
     """The configuration in force there, encoded."""
 
@@ -143,7 +140,6 @@ class _Sending:
         """At the start of the transfer."""
         self.next_number = 0
         self.under_way: deque[SnapshotChunk] = deque()
-        """The unanswered chunks."""
         self.standstill = _Standstill()
         self.is_linked = True
         self.is_held = True
@@ -151,14 +147,10 @@ class _Sending:
         self.following = export.next_chunk()
         """Read one ahead, to know which chunk is the last."""
 
-    def next_chunk(self) -> bytes | None:
+    def read_ahead(self) -> None:
         if not self.is_held:
             raise TransferBrokenError("the receiver stood still for too long")
-        return self.export.next_chunk()
-
-    def let_go(self) -> None:
-        self.is_held = False
-        self.export.close()
+        self.following = self.export.next_chunk()
 
     def offer(self) -> SnapshotOffer:
         """Return the offer that begins the transfer, or resumes it."""
@@ -198,11 +190,6 @@ class _Receiving:
     answered: int = 0
     """How many chunks are stored."""
     is_linked: bool = True
-
-    def goes_on_with(self, offer: SnapshotOffer) -> bool:
-        """Whether an offer on a new link resumes this transfer (T5)."""
-        # An offer from chunk 0 may come from a restarted sender.
-        return offer.first > 0 and offer.transfer == self.offer.transfer
 
 
 @frozen
@@ -254,18 +241,15 @@ class Transfers:
         if not self._sending and not self._catching_up:
             return None
         needed = [item.export.point.index for item in self._sending.values() if item.is_held]
-        needed += self._needed_to_catch_up()
-        return min(needed, default=None)
-
-    def _needed_to_catch_up(self) -> list[int]:
-        """Return the last entry of each peer that is catching up after its snapshot."""
         stored = {item.peer: item.stored for item in self._node.peers}
         last, applied_bytes = self._node.last_index, self._trees.applied_bytes
         for peer, need in list(self._catching_up.items()):
             is_given_up = last > need.index_max or applied_bytes > need.bytes_max
             if is_given_up or stored.get(peer, need.until) >= need.until:
                 del self._catching_up[peer]
-        return [max(need.first, stored[peer]) for peer, need in self._catching_up.items()]
+            else:
+                needed.append(max(need.first, stored[peer]))
+        return min(needed, default=None)
 
     @property
     def is_receiving(self) -> bool:
@@ -327,7 +311,8 @@ class Transfers:
             self._end_sending(peer)
         elif sending.is_held:
             # The peer gets another snapshot only after its next answer shows that it runs.
-            sending.let_go()
+            sending.is_held = False
+            sending.export.close()
             self._complain(f"replica {peer} has stalled while it receives a snapshot")
 
     def _judge_sender(self, receiving: _Receiving) -> None:
@@ -375,7 +360,7 @@ class Transfers:
         while sending.following is not None and len(sending.under_way) < CHUNKS_UNDER_WAY:
             transfer, number, content = sending.transfer, sending.next_number, sending.following
             try:
-                sending.following = sending.next_chunk()
+                sending.read_ahead()
             except TransferBrokenError:
                 # The receiver must be told: it asks for nothing else while it waits for chunks.
                 self._tell(peer, SnapshotChunk(transfer, number, last=True, content=None))
@@ -423,7 +408,8 @@ class Transfers:
     def _offered(self, peer: int, message: SnapshotOffer) -> None:
         receiving, waiting = self._receiving, self._waiting
         if receiving is not None and receiving.peer == peer and not receiving.is_linked:
-            if receiving.goes_on_with(message):
+            # T5. An offer from chunk 0 may come from a restarted sender.
+            if message.first > 0 and message.transfer == receiving.offer.transfer:
                 receiving.is_linked = True
                 return
             self._give_up(receiving)
@@ -451,13 +437,11 @@ class Transfers:
             self._tell(waiting.peer, SnapshotAnswer(waiting.transfer, GIVE_UP))
 
     def _chunk(self, peer: int, message: SnapshotChunk) -> None:
-        receiving, waiting = self._receiving, self._waiting
-        if waiting is not None and (waiting.peer, waiting.transfer) == (peer, message.transfer):
+        receiving, waiting, transfer = self._receiving, self._waiting, (peer, message.transfer)
+        if waiting is not None and (waiting.peer, waiting.transfer) == transfer:
             return
-        if receiving is None or (
-            (receiving.peer, receiving.offer.transfer) != (peer, message.transfer)
-        ):
-            number = message.number if self._taken == (peer, message.transfer) else GIVE_UP
+        if receiving is None or (receiving.peer, receiving.offer.transfer) != transfer:
+            number = message.number if self._taken == transfer else GIVE_UP
             self._tell(peer, SnapshotAnswer(message.transfer, number))
             return
         if message.number < receiving.answered:  # its answer was lost (T5)
@@ -492,15 +476,8 @@ class Transfers:
         offer = receiving.offer
         self._receiving, self._taken = None, (receiving.peer, offer.transfer)
         self._answer(receiving, message.number)
-        self._deliver(
-            InstalledSnapshot(
-                index=offer.index,
-                epoch=offer.index_epoch,
-                chain=offer.chain,
-                name=receiving.target.name,
-                configuration=Configuration.decode(offer.configuration or b""),
-            )
-        )
+        name, members = receiving.target.name, Configuration.decode(offer.configuration or b"")
+        self._deliver(InstalledSnapshot(offer.index, offer.index_epoch, offer.chain, name, members))
         self._refuse_waiting()
 
     def _answer(self, receiving: _Receiving, number: int) -> None:

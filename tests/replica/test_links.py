@@ -13,7 +13,6 @@ from coord.consensus.log import DiskProgress
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
 from coord.replica.links import (
     REFUSAL_MS,
-    DurableSends,
     ForeignEnsembleError,
     Link,
     Links,
@@ -363,11 +362,11 @@ def test_a_replica_stays_whose_old_hello_is_refused_after_a_newer_one_was_accept
 def test_a_message_leaves_exactly_when_its_persist_is_flushed():
     met, transport = Meeting(), FakeTransport()
     met.links.ready[2] = Link(transport, 2)
-    sends, acks = DurableSends(met.links), [Ack(0x701, 1001, index, index) for index in range(3)]
+    sends, acks = met.links, [Ack(0x701, 1001, index, index) for index in range(3)]
     sends.stored(4)
     effects = Effects()
     effects.send_when_stored = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
-    sends.send(effects)
+    sends.send_all(effects)
     for number in (5, 6, 7):
         assert transport.sent == acks[: number - 4]
         sends.stored(number)

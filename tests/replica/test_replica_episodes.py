@@ -19,7 +19,7 @@ CLOCKS = (
 )
 INDEXES = (
     "_received_count _sent_count RefusalLog.count admitted first_pending _token applied"
-    " _applied_index Idleness._index _leader_epoch _oldest_pending DurableSends._stored"
+    " _applied_index Idleness._index _leader_epoch _oldest_pending Links._stored"
     " _last_transfer"
 )
 MAY_DIFFER = {

@@ -18,8 +18,8 @@ from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
 from tests.pages import ROOT, page
 
-NOT_IN_MEMORY = {"storage/log.py", "tasks/peer_links.py"}
-"""The virtual world stands in for these."""
+NOT_IN_MEMORY = "storage/log.py"
+"""The virtual disk stands in for it."""
 
 
 class TracedCalls:
@@ -83,7 +83,9 @@ def way_of(request: bytes) -> TracedCalls:
 
 def listed(heading: str) -> list[tuple[str, str]]:
     """The calls in the tables under a heading, each with its file."""
-    section = page("architecture").split(f"## {heading}, from socket to socket")[1].split("\n## ")[0]
+    section = (
+        page("architecture").split(f"## {heading}, from socket to socket")[1].split("\n## ")[0]
+    )
     rows = re.findall(r"(?m)^\| \d+ \| (.*?) \| `(.*?)` \|", section)
     return [(file, name) for names, file in rows for name in re.findall("`(.*?)`", names)]
 
@@ -100,4 +102,4 @@ def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, s
     assert len(rows) > 5
     for file, name in rows:
         is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
-        assert file in NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
+        assert file == NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
