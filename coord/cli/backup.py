@@ -5,6 +5,7 @@ import sys
 import time
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import attrs
 import click
@@ -23,7 +24,7 @@ from coord.cli.console import (
     warn,
     with_reasons,
 )
-from coord.cli.following import Following, FollowOptions
+from coord.cli.following import Following
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
 from coord.cli.servers import client_config, hosts_option, run_connected, shown
 from coord.client import NoAuth, OperationTimeout, ZooKeeperError
@@ -101,7 +102,7 @@ def _ends(file: str, hosts: str) -> Ends:
 @duration_option("--every", "every_s", default="1d", help="The time between backups: 12h, 1d.")
 @option("--keep", default=7, type=click.IntRange(min=1), help="How many backups to keep.")
 @option("--hook", metavar="COMMAND", help="Copies FOLDER elsewhere; runs at most once a minute.")
-def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None) -> None:
+def follow(folder: Path, hosts: str, **options: Any) -> None:
     """Keep backups in FOLDER, with every write between them, until stopped.
 
     `coord restore FOLDER` can then restore any moment. You can kill this command at any time: at
@@ -110,9 +111,8 @@ def follow(folder: Path, hosts: str, every_s: float, keep: int, hook: str | None
     Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
     be used; 69 no server answers.
     """
-    options = FollowOptions(every_s, keep, hook)
     with explained(_ends(str(folder), hosts)), closing(ArchiveWriter(folder)) as archive:
-        run_connected(client_config(hosts), lambda zk: Following(zk, archive, options).run())
+        run_connected(client_config(hosts), lambda zk: Following(zk, archive, **options).run())
 
 
 @backup.command()
@@ -162,7 +162,9 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
         print(json.dumps([_as_json(each) for each in stretches], indent=2))
     else:
         for each in stretches:
-            print(f"{folder} has every moment {_shown(each)}")
+            first = each.since.summary
+            since = f"{shown_time(first.taken_ms)}, zxid 0x{first.zxid:x}"
+            print(f"{folder} has every moment from {since}, to {shown_time(each.until_ms)}")
     if not _report_damage(found, stretches):
         sys.exit(REFUSED)
     if not stretches:
@@ -207,11 +209,3 @@ def _as_json(stretch: Stretch) -> dict[str, object]:
         "is_cut": stretch.loss is not None,
         "damage": None if stretch.loss is None else str(stretch.loss),
     }
-
-
-def _shown(stretch: Stretch) -> str:
-    summary = stretch.since.summary
-    return (
-        f"from {shown_time(summary.taken_ms)}, zxid 0x{summary.zxid:x},"
-        f" to {shown_time(stretch.until_ms)}"
-    )

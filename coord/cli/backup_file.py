@@ -1,7 +1,7 @@
 """Writes a backup to a file, and describes it."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -56,29 +56,25 @@ async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
 
 
 async def _copy_once(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
-    reading, number = BackupReader(), 0
-    pieces = [await backup_piece(zk, number)]
-    while True:
-        for piece in pieces:
-            _take(reading, piece, target, advance)
-        if reading.is_complete:
-            return reading.summary
-        number += len(pieces)
+    reading, number = BackupReader(), 1
+    summary = write(target, [await backup_piece(zk, 0)], advance, reading)
+    while not reading.is_complete:
         pieces = await backup_pieces(zk, number)
+        write(target, pieces, advance, reading)
+        number += len(pieces)
+    return summary
 
 
-def write(target: BinaryIO, pieces: Iterator[bytes], advance: Advance) -> BackupSummary:
-    """Check and write all pieces of a backup."""
-    reading = BackupReader()
+def write(
+    target: BinaryIO, pieces: Iterable[bytes], advance: Advance, reading: BackupReader | None = None
+) -> BackupSummary:
+    """Check and write the pieces of a backup. `reading` has checked the earlier pieces, if any."""
+    reading = reading or BackupReader()
     for piece in pieces:
-        _take(reading, piece, target, advance)
+        reading.take(piece)
+        target.write(piece)
+        advance(reading.records, reading.summary.records)
     return reading.summary
-
-
-def _take(reading: BackupReader, piece: bytes, target: BinaryIO, advance: Advance) -> None:
-    reading.take(piece)
-    target.write(piece)
-    advance(reading.records, reading.summary.records)
 
 
 def described(summary: BackupSummary) -> str:

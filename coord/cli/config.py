@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import click
 
-from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress, with_reasons
+from coord.cli.console import REFUSED, WRONG, Ends, explained, give_up, progress
 from coord.cli.options import EXISTING_FOLDER, FOLDER, combined, flag, option
-from coord.cli.reviewing import confirm, file_error, in_session, review_options, show
+from coord.cli.reviewing import confirm, error_text, in_session, review_options, show
 from coord.cli.servers import client_config, hosts_option
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.syntax import UsageError
@@ -38,8 +38,7 @@ DIFFERS: Final = 1
 """The exit status of `diff`, as in diff(1)."""
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
-    (PublishError, UsageError, ValueError): (WRONG, lambda e: visible(with_reasons(str(e), e))),
-    OSError: (WRONG, file_error),
+    (PublishError, UsageError, ValueError, OSError): (WRONG, error_text),
 }
 
 
@@ -121,8 +120,7 @@ def fetch(folder: Path, path: str, hosts: str, **flags: bool) -> None:
         local = read_folder(folder, path) if folder.exists() else {}
         live = in_session(hosts, settings, lambda zk: _read(zk, path, settings))
         plan = plan_fetch(folder, local, live, deletes=flags["delete"])
-        changes = [(str(e.file), e.before, e.after) for e in plan.edits]
-        _show(changes, plan.kept, live.left_alone)
+        _show([(str(e.file), e.before, e.after) for e in plan.edits], plan.kept, live.left_alone)
         if not plan.edits or flags["dry_run"]:
             return
         overwritten = [file for edit in plan.edits if (file := edit.overwritten)]

@@ -17,15 +17,13 @@ def data_errors(
     `unusable` is the exit status for a file, folder, address or value that cannot be used. `place`
     is named if the system's error names no file; the default is `source`. `own` is tried first.
     """
+    named = place or source
     shared: Ends = {
         BackupError: (REFUSED, lambda error: f"{source} is no whole backup: {error}"),
         ArchiveError: (WRONG, str),
         DataFolderError: (unusable, str),
         (StorageError, NewerReleaseError): (REFUSED, str),
         ValueError: (unusable, str),
-        OSError: (
-            unusable,
-            lambda e: f"{e.filename or place or source} cannot be used: {e.strerror or e}",
-        ),
+        OSError: (unusable, lambda e: f"{e.filename or named} cannot be used: {e.strerror or e}"),
     }
     return explained({**(own or {}), **shared})

@@ -11,10 +11,10 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from types import FrameType
+from queue import Empty, SimpleQueue
 from typing import Any, NoReturn
 
 import attrs
@@ -28,7 +28,7 @@ from coord.cli.guardian import KILL
 from coord.cli.hangups import Hangups
 from coord.cli.hold import GuardianProcess
 from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, flag, option
-from coord.cli.running import Child, start_child, start_failure, taken_signals
+from coord.cli.running import Child, start_failure, taken_signals
 from coord.cli.servers import monitor
 from coord.cli.stderr import log_options
 from coord.quorums import QuorumError, excerpt, parse
@@ -68,7 +68,10 @@ def dev(
 
     COMMAND finds the addresses in COORD_HOSTS. Its exit status becomes that of `coord dev`.
     """
-    _refuse_bad_quorums(quorums, replicas)
+    try:
+        parse(quorums, range(1, replicas + 1))
+    except QuorumError as error:
+        _refuse(f"--quorums {excerpt(quorums)}: {error}")
     try:
         first = Address.parse(f"[{options['host'].strip('[]')}]:{options['port']}")
     except ValueError as error:
@@ -80,26 +83,21 @@ def dev(
     log = [f"--log-{name}={options[f'log_{name}']}" for name in ("level", "format")]
     environment = os.environ | {"PYTHONPATH": _python_path()} | ({} if data else {SCRATCH: "1"})
     hangups: Hangups = click.get_current_context().obj
-    with _folder(data, replicas) as folder, _Signals() as signals:
-        status = 0
+    with _folder(data, replicas) as folder:
         ensemble = _Ensemble(folder, rules, clients, peers, consoles)
         hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))  # they log to the same file
         if command:
             hangups.keep_nohup()
         try:
-            ensemble.start(log, environment, signals)
-            if command:
-                status = trio.run(_run_beside, command, ensemble.hosts, signals)
-            else:
+            with ensemble:
+                ensemble.start(log, environment)
+                if command:
+                    sys.exit(trio.run(_run_beside, command, ensemble))
                 print(_greeting(ensemble), flush=True)
-                with signals.raised():
-                    ensemble.wait()
-                status = 1  # all replicas have exited by themselves
+                ensemble.wait()
         except _EndedError as ended:
-            status = 128 + ended.args[0] if command else 0
-        finally:
-            ensemble.stop()
-    sys.exit(status)
+            sys.exit(128 + ended.args[0] if command else 0)
+    sys.exit(1)  # all replicas have exited by themselves
 
 
 def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
@@ -108,13 +106,6 @@ def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
         digest = digest_id(os.fsencode(f"super:{super_password}"))
         rules.append(f"super_digest = {_quoted(digest)}")
     return rules
-
-
-def _refuse_bad_quorums(quorums: str, replicas: int) -> None:
-    try:
-        parse(quorums, range(1, replicas + 1))
-    except QuorumError as error:
-        _refuse(f"--quorums {excerpt(quorums)}: {error}")
 
 
 def _free_addresses(first: Address, offset: int, count: int) -> list[Address]:
@@ -138,7 +129,11 @@ class _EndedError(Exception):
 
 @attrs.define
 class _Ensemble:
-    """The processes of the replicas."""
+    """The processes of the replicas. As a context manager, it stops them at the end.
+
+    Inside that block SIGINT and SIGTERM are queued, and only `pause` raises them. So no signal
+    interrupts the start of a process, which would be left behind.
+    """
 
     folder: Path
     rules: Sequence[str]
@@ -147,16 +142,28 @@ class _Ensemble:
     peers: Sequence[Address]
     consoles: Sequence[Address]
     processes: dict[int, subprocess.Popen[bytes]] = attrs.Factory(dict)
-    _guards: ExitStack = attrs.Factory(ExitStack)
-    """Without prctl, a guardian kills each replica if this process is killed."""
+    _signals: SimpleQueue[int] = attrs.Factory(SimpleQueue)
+    _cleanup: ExitStack = attrs.Factory(ExitStack)
+
+    def __enter__(self) -> None:
+        for number in _ENDING:
+            before = signal.signal(number, lambda came, _frame: self._signals.put(came))
+            self._cleanup.callback(signal.signal, number, before)
+
+    def __exit__(self, *_exception: object) -> None:
+        self.stop()
+        self._cleanup.close()
 
     @property
     def hosts(self) -> str:
         return ",".join(map(str, self.clients))
 
-    def start(
-        self, log: Sequence[str], environment: Mapping[str, str], signals: "_Signals"
-    ) -> None:
+    def pause(self, seconds: float) -> None:
+        """Sleep, but raise _EndedError as soon as a signal is queued."""
+        with suppress(Empty):
+            raise _EndedError(self._signals.get(timeout=seconds))
+
+    def start(self, log: Sequence[str], environment: Mapping[str, str]) -> None:
         """Start all replicas with these log options, and wait until the ensemble serves."""
         for replica in range(1, len(self.clients) + 1):
             path = self.folder / f"replica-{replica}.toml"
@@ -165,7 +172,7 @@ class _Ensemble:
                 path.write_text(self._config(replica), encoding="utf-8")
             except OSError as error:
                 _refuse(f"cannot write {path}: {error.strerror}; name another folder with --data")
-            guard = None if _prctl else self._guards.enter_context(GuardianProcess())
+            guard = None if _prctl else self._cleanup.enter_context(GuardianProcess())
             self.processes[replica] = subprocess.Popen(
                 # -P: import the installed coord, not sources in the current folder.
                 [sys.executable, "-P", "-m", "coord", "serve", *log, str(path)],
@@ -174,14 +181,13 @@ class _Ensemble:
                 preexec_fn=partial(_prepare_replica, guard),
             )
         deadline = time.monotonic() + SERVES_WITHIN_S
-        with signals.raised():
-            while not all(map(_serves, self.clients)):
-                for line in self._exits():  # the replica has printed its reason
-                    self.stop()
-                    _refuse(line)
-                if time.monotonic() > deadline:
-                    _refuse(f"the ensemble did not serve within {SERVES_WITHIN_S:.0f} s")
-                time.sleep(0.05)
+        while not all(map(_serves, self.clients)):
+            self.pause(0.05)
+            for line in self._exits():  # the replica has printed its reason
+                self.stop()
+                _refuse(line)
+            if time.monotonic() > deadline:
+                _refuse(f"the ensemble did not serve within {SERVES_WITHIN_S:.0f} s")
 
     def wait(self) -> None:
         """Report each replica that exits, without restarting it. Return when all have exited."""
@@ -191,7 +197,7 @@ class _Ensemble:
                 if line not in reported:
                     reported.add(line)
                     print(line, flush=True)
-            time.sleep(0.2)
+            self.pause(0.2)
 
     def _exits(self) -> Iterator[str]:
         for replica, process in self.processes.items():
@@ -210,7 +216,6 @@ class _Ensemble:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
-        self._guards.close()
 
     def signal(self, number: int) -> None:
         """Send a signal to each replica that runs."""
@@ -230,16 +235,14 @@ class _Ensemble:
         return "\n".join(lines) + "\n"
 
 
-async def _run_beside(command: tuple[str, ...], hosts: str, signals: "_Signals") -> int:
+async def _run_beside(command: tuple[str, ...], ensemble: _Ensemble) -> int:
     """Run a command and forward signals to it. Return its exit status."""
     with trio.open_signal_receiver(*taken_signals()) as arriving:
-        with signals.raised():
-            pass  # a signal that came before the command stops the ensemble
+        ensemble.pause(0)  # a signal that came before the command stops the ensemble
         with GuardianProcess() as guard:  # kills the command's group if this process is killed
+            variables = {"COORD_HOSTS": ensemble.hosts}
             try:
-                child = start_child(
-                    command, {"COORD_HOSTS": hosts}, prepare=lambda: guard.tell(os.getpid())
-                )
+                child = Child(command, variables, prepare=lambda: guard.tell(os.getpid()))
             except OSError as error:
                 return start_failure(command, error)
             with child:
@@ -326,42 +329,3 @@ def _replicas_kept(data: Path) -> int:
     if not (file.is_file() and any(data.glob("replica-*/identity.json"))):
         return 0
     return file.read_text(encoding="utf-8").splitlines().count("[[replicas]]")
-
-
-class _Signals:
-    """Turns SIGINT and SIGTERM into an exception, so that no replica is left behind.
-
-    The exception is raised only where every started process is known. It is raised once: a second
-    signal must not interrupt the shutdown that the first one began.
-    """
-
-    def __init__(self) -> None:
-        self._are_raised = False
-        self._noted = 0
-        """The last signal that was not raised yet, or 0."""
-
-    def __enter__(self) -> "_Signals":
-        self._before = {number: signal.signal(number, self._come) for number in _ENDING}
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)
-
-    @contextmanager
-    def raised(self) -> Iterator[None]:
-        """In this block a signal raises _EndedError, even if it came before the block."""
-        self._are_raised = True
-        try:
-            if self._noted:
-                self._come(self._noted, None)
-            yield
-        finally:
-            self._are_raised = False
-
-    def _come(self, number: int, _frame: FrameType | None) -> None:
-        if self._are_raised:
-            self._are_raised = False
-            self._noted = 0
-            raise _EndedError(number)
-        self._noted = number

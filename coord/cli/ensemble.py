@@ -1,7 +1,6 @@
 """`coord settings`, `coord leader move` and `coord quorum set`."""
 
 import json
-from collections.abc import Iterator
 from typing import Final
 
 import click
@@ -14,7 +13,7 @@ from coord.cli.reconfiguration import (
     ReconfigClient,
     ReconfigError,
     abilities,
-    connecting,
+    changing,
     dry_run_option,
     run_reconfig,
 )
@@ -67,9 +66,9 @@ def settings(  # noqa: PLR0913 - one for each option
             if not dry_run:
                 await reconfig.change(wanted)
         _warn_of_dropped(before.digest_algorithms, reply.digest_algorithms)
-        print(_as_json(reply) if as_json else "\n".join(_described(reply)))
+        _print_settings(reply, as_json=as_json)
 
-    run_reconfig(hosts, work)
+    run_reconfig(hosts, work, dry_run=dry_run)
 
 
 def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
@@ -81,18 +80,16 @@ def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
         )
 
 
-def _as_json(reply: AlterReply) -> str:
-    told = reply.after
-    shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
-    return json.dumps(shown | {"digest_algorithm": ",".join(reply.digest_algorithms)})
-
-
-def _described(reply: AlterReply) -> Iterator[str]:
-    told = reply.after
-    yield f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}"
-    yield f"super user: {'there is one' if told.has_super else 'none'}"
-    yield f"quorums: {told.quorums}"
-    yield f"digest algorithm: {','.join(reply.digest_algorithms)}"
+def _print_settings(reply: AlterReply, *, as_json: bool) -> None:
+    told, algorithms = reply.after, ",".join(reply.digest_algorithms)
+    if as_json:
+        shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
+        print(json.dumps(shown | {"digest_algorithm": algorithms}))
+        return
+    print(f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}")
+    print(f"super user: {'there is one' if told.has_super else 'none'}")
+    print(f"quorums: {told.quorums}")
+    print(f"digest algorithm: {algorithms}")
 
 
 TAKEN_OVER_WITHIN_S: Final = 10.0
@@ -106,9 +103,8 @@ def leader() -> None:
 
 @leader.command()
 @click.argument("replica", type=REPLICA_ID)
-@dry_run_option
-@connecting
-async def move(reconfig: ReconfigClient, *, replica: int, dry_run: bool) -> None:
+@changing
+async def move(reconfig: ReconfigClient, replica: int) -> None:
     """Hand the leadership over to REPLICA.
 
     Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
@@ -116,16 +112,13 @@ async def move(reconfig: ReconfigClient, *, replica: int, dry_run: bool) -> None
     """
     wanted = f"leader={replica}"
     now = await reconfig.preview(wanted)
-    if now.leader == replica:
-        print(f"replica {replica} leads")
-        return
-    print(f"before: replica {now.leader} leads; {abilities(now.before)}")
-    print("during: writes wait until the new leader is confirmed; reads go on")
-    print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
-    if not dry_run:
+    if now.leader != replica:
+        print(f"before: replica {now.leader} leads; {abilities(now.before)}")
+        print("during: writes wait until the new leader is confirmed; reads go on")
+        print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
         await reconfig.change(wanted)
         await _await_leader(reconfig, replica)
-        print(f"replica {replica} leads")
+    print(f"replica {replica} leads")
 
 
 async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
@@ -140,14 +133,12 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
 
 @click.command(name="set")
 @click.argument("text")
-@dry_run_option
-@connecting
-async def set_command(reconfig: ReconfigClient, *, text: str, dry_run: bool) -> None:
+@changing
+async def set_command(reconfig: ReconfigClient, text: str) -> None:
     """Change the ensemble's quorum system to TEXT while it serves.
 
     Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
     another change is in progress.
     """
-    reply = await reconfig.show_and_change(f"quorums={text}", dry_run=dry_run)
-    if not dry_run:
-        print(f"quorums: {reply.after.quorums}")
+    reply = await reconfig.show_and_change(f"quorums={text}")
+    print(f"quorums: {reply.after.quorums}")

@@ -48,7 +48,7 @@ def export(file: BinaryIO, folder: Path) -> None:
 
 
 def _digest_advice(algorithms: Algorithms) -> str:
-    """A snapshot cannot hold the digest algorithm, so the user has to configure it."""
+    """Tell the user to configure the digest algorithm, which a snapshot cannot hold."""
     hashed = f"Passwords are hashed with {' and '.join(algorithms)}"
     line = "DigestAuthenticationProvider.digestAlg="
     if len(algorithms) == 1:

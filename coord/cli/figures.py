@@ -45,18 +45,14 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
     table = Table("", "election", "replication", box=None)
     expressions = (system.elects, system.replicates)
     sides = (analysis.election, analysis.replication)
-    rows: list[tuple[str, list[str]]] = [
-        ("minimal quorums", [str(side.quorums) for side in sides]),
-        ("for example", [examples(side) for side in expressions]),
-        ("smallest", [str(side.smallest) for side in sides]),
-        ("failures tolerated", [str(side.resilience) for side in sides]),
-        ("stops when these are down", [examples(side.dual()) for side in expressions]),
-        ("load of the busiest", [f"{side.load:.3f}" for side in sides]),
-        ("capacity", [f"{side.capacity:.2f}" for side in sides]),
-        (f"unavailable, p={assumptions.p:g}", [f"{side.unavailable:.2g}" for side in sides]),
-    ]
-    for name, cells in rows:
-        table.add_row(name, *cells)
+    table.add_row("minimal quorums", *(str(side.quorums) for side in sides))
+    table.add_row("for example", *(examples(side) for side in expressions))
+    table.add_row("smallest", *(str(side.smallest) for side in sides))
+    table.add_row("failures tolerated", *(str(side.resilience) for side in sides))
+    table.add_row("stops when these are down", *(examples(side.dual()) for side in expressions))
+    table.add_row("load of the busiest", *(f"{side.load:.3f}" for side in sides))
+    table.add_row("capacity", *(f"{side.capacity:.2f}" for side in sides))
+    table.add_row(f"unavailable, p={assumptions.p:g}", *(f"{s.unavailable:.2g}" for s in sides))
     console = table_console()
     console.print(table)
     unit = "mean reply delays" if assumptions.delays is None else "ms"
@@ -64,7 +60,10 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
     console.print(f"slack: {analysis.slack} (quorums still meet if so many disks lose data)")
     for line in _without_leader(system, analysis):
         console.print(line)
-    console.print(f"commit waits {analysis.commit_wait:.3g} {unit}, {_failover(analysis, unit)}")
+    failover = f"a new leader {analysis.failover_wait:.3g} {unit} after the election timeout"
+    if isinf(analysis.failover_wait):
+        failover = "some leaders cannot be replaced while they are down"
+    console.print(f"commit waits {analysis.commit_wait:.3g} {unit}, {failover}")
     console.print(f"without service {analysis.downtime_min:.3g} minutes a year")
 
 
@@ -143,10 +142,8 @@ def examples(expression: Expression) -> str:
 def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
     """Describe the fast path: its quorums, when it pays, and its risk."""
     fast, voters = system.replicates_fast, len(system.members)
-    yield (
-        f"legal fast quorums: any {analysis.fast} voters or more"
-        f"{' (All Aboard)' if analysis.fast == voters else ''}"
-    )
+    aboard = " (All Aboard)" if analysis.fast == voters else ""
+    yield f"legal fast quorums: any {analysis.fast} voters or more{aboard}"
     if fast is None:
         who = f"any {analysis.fast} voters"
     else:
@@ -186,9 +183,3 @@ def _needs_every_voter(voters: Sequence[int], fast: Expression) -> bool:
         )
     except TooManyQuorumsError:
         return False
-
-
-def _failover(analysis: Analysis, unit: str) -> str:
-    if isinf(analysis.failover_wait):
-        return "some leaders cannot be replaced while they are down"
-    return f"a new leader {analysis.failover_wait:.3g} {unit} after the election timeout"

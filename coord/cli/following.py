@@ -1,10 +1,9 @@
 """`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it."""
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-import attrs
 import trio
 
 from coord.cli.backup_file import copy, described
@@ -31,22 +30,14 @@ SCRUB_SHARE: Final = 0.02
 """Within those bounds, scrubs take this share of the time."""
 
 
-@attrs.frozen
-class FollowOptions:
-    """The options `--every`, `--keep` and `--hook`."""
-
-    every_s: float
-    keep: int
-    hook: str | None
-
-
 class Following:
     """Keeps one followed backup up to date."""
 
-    def __init__(self, zk: Client, archive: ArchiveWriter, options: FollowOptions) -> None:
-        self._zk = zk
-        self._archive = archive
-        self._options = options
+    def __init__(
+        self, zk: Client, archive: ArchiveWriter, every_s: float, keep: int, hook: str | None
+    ) -> None:
+        self._zk, self._archive = zk, archive
+        self._every_s, self._keep, self._hook = every_s, keep, hook
         self._copying = trio.Lock()
         self._has_hook_run = False
         """Whether the hook has run since the folder last changed."""
@@ -60,9 +51,7 @@ class Following:
 
     async def run(self) -> None:
         """Run until an error."""
-        tasks: list[Callable[[], Awaitable[None]]] = [self._follow, self._keep_backups, self._scrub]
-        if (hook := self._options.hook) is not None:
-            tasks.append(lambda: self._run_hook(hook))
+        tasks = (self._follow, self._keep_backups, self._scrub, self._run_hook)
         await for_each(lambda task: task(), tasks)
 
     async def _follow(self) -> None:
@@ -160,7 +149,7 @@ class Following:
         Only the start uses the wall clock: clocks of two hosts differ and jump, and each needless
         backup pushes out the oldest one.
         """
-        newest, every_s = self._archive.newest, self._options.every_s
+        newest, every_s = self._archive.newest, self._every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
         return every_s - min(max(0, age_s), every_s)
 
@@ -184,18 +173,18 @@ class Following:
                 self._archive.drop(instead_of)
             for damage in damaged:  # otherwise they would count towards --keep
                 self._archive.set_aside(damage)
-            self._archive.keep(self._options.keep)
-            self._due_s = trio.current_time() + self._options.every_s
+            self._archive.keep(self._keep)
+            self._due_s = trio.current_time() + self._every_s
             self._has_hook_run = False
         print(f"{self._archive.folder}: {described(summary)}", flush=True)
 
-    async def _run_hook(self, hook: str) -> None:
-        while True:
+    async def _run_hook(self) -> None:
+        while self._hook is not None:
             await trio.sleep(POLL_S)
             if self._has_hook_run or self._archive.newest is None:
                 continue
             self._has_hook_run = True
-            done = await trio.run_process(hook, shell=True, check=False)
+            done = await trio.run_process(self._hook, shell=True, check=False)
             if done.returncode:
                 warn(f"the hook ended with status {done.returncode}")
                 self._has_hook_run = False

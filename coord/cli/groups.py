@@ -19,39 +19,19 @@ import trio
 assert sys.platform != "win32"
 
 
-class Terminal:
-    """This process's controlling terminal, if it has one."""
+def _foreground() -> int:
+    """Return the foreground process group of this process's terminal, or 0 without a terminal."""
+    with suppress(OSError), open("/dev/tty", "r+b", buffering=0) as terminal:
+        return os.tcgetpgrp(terminal.fileno())
+    return 0
 
-    def __init__(self) -> None:
-        self._fd = -1
-        with suppress(OSError):
-            self._fd = os.open("/dev/tty", os.O_RDWR)
 
-    @property
-    def foreground(self) -> int:
-        """The foreground process group, or 0 without a terminal."""
-        with suppress(OSError):
-            return os.tcgetpgrp(self._fd) if self._fd >= 0 else 0
-        return 0
-
-    @property
-    def is_ours(self) -> bool:
-        """Whether this process is in the foreground."""
-        return self.foreground == os.getpgrp()
-
-    def give(self, group: int) -> None:
-        """Put a process group into the foreground."""
-        # From the background, this call would be stopped by SIGTTOU.
-        before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)
-        with suppress(OSError):
-            os.tcsetpgrp(self._fd, group)
-        signal.signal(signal.SIGTTOU, before)
-
-    def close(self) -> None:
-        """Close the descriptor."""
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
+def _give_terminal(group: int) -> None:
+    # From the background, this call would be stopped by SIGTTOU.
+    before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+    with suppress(OSError), open("/dev/tty", "r+b", buffering=0) as terminal:
+        os.tcsetpgrp(terminal.fileno(), group)
+    signal.signal(signal.SIGTTOU, before)
 
 
 class GroupChild:
@@ -69,24 +49,16 @@ class GroupChild:
         `environment` is added to this process's own. A child that is given `stdin` does not get the
         terminal. `prepare` runs in the child before the command.
         """
-        self._terminal = Terminal()
         self._may_read = stdin is None
         self._wants_terminal = self._may_read and os.isatty(0) and os.isatty(1)
-        self._has_terminal = self._wants_terminal and self._terminal.is_ours
-        try:
-            self._process = subprocess.Popen(
-                command,
-                env={**os.environ, **environment},
-                stdin=stdin,
-                process_group=0,
-                preexec_fn=prepare,
-            )
-        except OSError:
-            self._terminal.close()
-            raise
+        self._has_terminal = self._wants_terminal and _foreground() == os.getpgrp()
+        variables = {**os.environ, **environment}
+        self._process = subprocess.Popen(
+            command, env=variables, stdin=stdin, process_group=0, preexec_fn=prepare
+        )
         self.group: int = self._process.pid
         if self._has_terminal:
-            self._terminal.give(self.group)
+            _give_terminal(self.group)
             self.signal(signal.SIGCONT)  # it may have been stopped for using the terminal too early
 
     def __enter__(self) -> Self:
@@ -94,8 +66,7 @@ class GroupChild:
 
     def __exit__(self, *_exception: object) -> None:
         if self._has_terminal:
-            self._terminal.give(os.getpgrp())
-        self._terminal.close()
+            _give_terminal(os.getpgrp())
 
     @property
     def status(self) -> int | None:
@@ -144,20 +115,19 @@ class GroupChild:
     def _stop(self, number: int) -> None:
         """Stop together with the child, as if the terminal had signalled both."""
         if self._has_terminal:
-            self._terminal.give(os.getpgrp())
+            _give_terminal(os.getpgrp())
             os.killpg(os.getpgrp(), signal.SIGTSTP)
             self._go_on()
         elif self._may_read and number in (signal.SIGTTIN, signal.SIGTTOU):
             self._wants_terminal = True
-            if self._terminal.is_ours:
+            if _foreground() == os.getpgrp():
                 self._go_on()
             else:  # in the background: the shell reports the stop, and `fg` resumes both
                 os.killpg(os.getpgrp(), number)
 
     def _go_on(self) -> None:
         """Resume the child, in the foreground if the shell put this process there."""
-        here = self._terminal.foreground in (os.getpgrp(), self.group)
-        self._has_terminal = self._wants_terminal and here
+        self._has_terminal = self._wants_terminal and _foreground() in (os.getpgrp(), self.group)
         if self._has_terminal:
-            self._terminal.give(self.group)
+            _give_terminal(self.group)
         self.signal(signal.SIGCONT)

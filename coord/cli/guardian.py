@@ -25,10 +25,8 @@ from contextlib import suppress
 
 KILL = 9
 """SIGKILL, which has no name on Windows."""
-
 KILL_SHARE = 0.2
 """This share of the grace period is left for the kernel to carry out SIGKILL."""
-
 LOOK_S = 1.0
 """The longest wait between readings of the clock, which runs on while the machine sleeps."""
 
@@ -90,21 +88,17 @@ class Guardian:
         kill_at = self.deadline - self.grace_s * KILL_SHARE
         if now >= kill_at:
             self.kill()
-        elif now >= self.deadline - self.grace_s:
-            self._terminate()
+        elif now >= self.deadline - self.grace_s and not self.has_signalled:
+            self.has_signalled = True
+            self._signal(signal.SIGTERM)
+            if hasattr(signal, "SIGCONT"):
+                self._signal(signal.SIGCONT)  # a stopped process cannot exit
         return max(0.0, (kill_at if self.has_signalled else self.deadline - self.grace_s) - now)
 
     def kill(self) -> None:
         """Kill the group."""
         self.has_signalled = self.is_over = True
         self._signal(KILL)
-
-    def _terminate(self) -> None:
-        if not self.has_signalled:
-            self.has_signalled = True
-            self._signal(signal.SIGTERM)
-            if hasattr(signal, "SIGCONT"):
-                self._signal(signal.SIGCONT)  # a stopped process cannot exit
 
     def _signal(self, number: int) -> None:
         if self.group:

@@ -22,7 +22,7 @@ from coord.cli.options import (
     option,
     parsed,
 )
-from coord.cli.reviewing import confirm, file_error, in_session, review_options, show
+from coord.cli.reviewing import confirm, error_text, in_session, review_options, show
 from coord.cli.servers import client_config, hosts_option
 from coord.cli.znode import data_record, for_terminal
 from coord.client import Client, NoNode, Znode
@@ -38,9 +38,9 @@ from coord.storage.errors import StorageError
 from coord.storage.replay import WantedState
 
 ENDS: Final[Ends] = {
-    (NoSuchVersion, NewerReleaseError): (REFUSED, lambda error: visible(str(error))),
+    (NoSuchVersion, NewerReleaseError): (REFUSED, error_text),
     (StorageError, ValueError): (WRONG, lambda error: visible(str(error))),
-    OSError: (WRONG, file_error),
+    OSError: (WRONG, error_text),
 }
 
 

@@ -6,7 +6,6 @@ deadline. The exit status is the command's own, unless the hold was refused or l
 
 import subprocess
 import sys
-from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, Literal, Self
@@ -17,17 +16,14 @@ import trio
 from coord import unix
 from coord.cli import guardian
 from coord.cli.console import NOT_YET, UNAVAILABLE
-from coord.cli.running import Child, Running, start_child, start_failure
-from coord.cli.servers import hosts_for_command
+from coord.cli.running import Child, Running
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
-from coord.frozen import frozen
+from coord.frozen import define
 
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
-
 TELL_SHARE: Final = 0.05
-"""The time between two deadlines sent to the guardian, as a share of the session timeout."""
-
+"""The time between two deadlines sent to the guardian, likewise."""
 LEFT_POLL_S: Final = 0.01
 _GUARDIAN_OF_JOBS: Final = (
     f"import sys; sys.path.append({str(Path(guardian.__file__).parents[2])!r});"
@@ -35,28 +31,15 @@ _GUARDIAN_OF_JOBS: Final = (
 )
 
 
-@frozen
-class Wanted:
-    """The arguments of `coord lock` or `coord elect`."""
-
-    what: Literal["lock", "lead"]
-    """The method of `Client` that takes the hold."""
-    prefix: str
-    """The prefix of the command's environment variables, such as "COORD_LOCK"."""
-    hosts: str
-    path: str
-    command: Sequence[str]
-    data: str
-    layout: LayoutName
-    wait: bool
-    session_timeout: float | None
-    """In seconds; None leaves it to the environment."""
+_LOSSES: Final = {0: None, 1: "no server confirmed in time that it is held"}
+"""What the guardian's exit status means."""
 
 
 class GuardianProcess:
     """Starts a guardian and talks to it. As a context manager, it dismisses the guardian."""
 
     def __init__(self, grace_s: float = 0.0) -> None:
+        self.grace_s = grace_s
         program = [guardian.__file__] if unix.IS_HERE else ["-c", _GUARDIAN_OF_JOBS]
         self._process = subprocess.Popen(
             [sys.executable, "-I", "-S", *program, str(grace_s)],
@@ -87,66 +70,55 @@ class GuardianProcess:
         self.tell("done")
         with suppress(OSError):
             self._input.close()
-        status = self._process.wait()
-        if status == 0:
-            return None
-        return (
-            "no server confirmed in time that it is held" if status == 1 else "its guardian ended"
-        )
+        return _LOSSES.get(self._process.wait(), "its guardian ended")
 
 
+@define(eq=False, kw_only=True)
 class Holding(Running):
     """One run of `coord lock` or `coord elect`."""
 
-    def __init__(self, wanted: Wanted) -> None:
-        super().__init__(wanted.hosts, wanted.path, wanted.command)
-        self._wanted = wanted
-        self._ended: str | None = None
-        """Why the hold counts as lost."""
-        self._deadline = 0.0
-        self._grace_s = 0.0
+    what: Literal["lock", "lead"]
+    """The method of `Client` that takes the hold."""
+    data: str
+    layout: LayoutName
+    wait: bool
+    session_timeout: float | None
+    """In seconds; None leaves it to the environment."""
+    _ended: str | None = None
+    """Why the hold counts as lost."""
+    _deadline: float = 0.0
 
     def _settings(self) -> ClientConfig:
         config = super()._settings()
-        if self._wanted.session_timeout is None:
-            return config
-        return attrs.evolve(config, session_timeout=self._wanted.session_timeout)
+        return attrs.evolve(config, session_timeout=self.session_timeout or config.session_timeout)
 
     async def _work(self, zk: Client) -> None:
-        wanted = self._wanted
-        take = zk.lock if wanted.what == "lock" else zk.lead
-        self._grace_s = zk.session.timeout * GRACE_SHARE
+        take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
         try:
-            with GuardianProcess(self._grace_s) as guard:
-                async with take(
-                    wanted.path, wanted.data.encode(), layout=wanted.layout, wait=wanted.wait
-                ) as held:
+            with GuardianProcess(timeout_s * GRACE_SHARE) as guard:
+                hold = take(self.path, self.data.encode(), layout=self.layout, wait=self.wait)
+                async with hold as held:
                     await self._run(held, guard, zk.session.timeout * TELL_SHARE)
         except trio.WouldBlock:
-            self._give_up(f"{wanted.path} is held by another client", NOT_YET)
+            self._give_up(f"{self.path} is held by another client", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
         if self._ended is not None:
-            self._give_up(f"{wanted.path} was lost: {self._ended}", UNAVAILABLE)
+            self._give_up(f"{self.path} was lost: {self._ended}", UNAVAILABLE)
 
     async def _run(self, held: Held, guard: GuardianProcess, interval_s: float) -> None:
         """Run the command, and leave none of its processes behind."""
-        wanted = self._wanted
         self._deadline = guardian.clock() + held.seconds_left()
-        environment = {
-            "COORD_HOSTS": hosts_for_command(wanted.hosts),
-            f"{wanted.prefix}_PATH": wanted.path,
-            f"{wanted.prefix}_TOKEN": str(held.token),
+        prefix = "COORD_LOCK" if self.what == "lock" else "COORD_TERM"
+        variables = {
+            f"{prefix}_PATH": self.path,
+            f"{prefix}_TOKEN": str(held.token),
             # Relative to the chroot, as a client of these hosts sees it.
-            f"{wanted.prefix}_ZNODE": f"{wanted.path}/{held.guard().path.rpartition('/')[2]}",
+            f"{prefix}_ZNODE": f"{self.path}/{held.guard().path.rpartition('/')[2]}",
         }
-        try:
-            child = start_child(wanted.command, environment)
-        except OSError as error:
-            self._status = start_failure(wanted.command, error)
+        if (child := self._start(variables)) is None:
             return
         with child:
-            self._child = child
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._prolong, held, child, guard, interval_s)
@@ -173,16 +145,13 @@ class Holding(Running):
         """End the command's remaining processes, within the grace period and the deadline."""
         if not child.has_left_some:
             return
-        ends_at = min(self._deadline, guardian.clock() + self._grace_s)
+        ends_at = min(self._deadline, guardian.clock() + guard.grace_s)
         if guard.tell(f"end {ends_at}"):
             with trio.move_on_after(max(0.0, ends_at - guardian.clock())):
-                await self._until_nothing_is_left(child)
+                await child.wait()
+                while True:  # no event tells when the child's own children have exited
+                    if not child.has_left_some:
+                        break
+                    await trio.sleep(LEFT_POLL_S)
         child.signal(guardian.KILL)
         await child.wait()
-
-    async def _until_nothing_is_left(self, child: Child) -> None:
-        await child.wait()
-        while True:
-            if not child.has_left_some:
-                return
-            await trio.sleep(LEFT_POLL_S)

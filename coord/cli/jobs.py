@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import IO, Any, Final, Self
@@ -85,12 +85,16 @@ def signal_job(pid: int, number: int) -> None:
 
 
 class JobChild:
-    """A child in a job. As a context manager, it kills a child that still runs at the end."""
+    """The counterpart of `GroupChild`. As a context manager, it kills a child that still runs."""
 
     def __init__(
-        self, command: Sequence[str], environment: Mapping[str, str], stdin: IO[bytes] | None = None
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        stdin: IO[bytes] | None = None,
+        prepare: Callable[[], object] | None = None,
     ) -> None:
-        """Start the child. Raises OSError."""
+        assert prepare is None, "only a fork can call it"
         self._process = subprocess.Popen(
             [shutil.which(command[0]) or command[0], *command[1:]],  # Popen finds only .exe
             env={**os.environ, **environment},

@@ -17,7 +17,7 @@ from coord.wire.requests import MemberTold, ReconfigRequest
 LOG = logging.getLogger(__name__)
 ASK_AGAIN_S: Final = 1.0
 PATIENCE_S: Final = 5.0
-_NOTHING: Final = ReconfigRequest(None, None, None, -1)
+_NO_CHANGE: Final = ReconfigRequest(None, None, None, -1)
 
 
 async def joined(config: Config) -> Config:
@@ -28,7 +28,7 @@ async def joined(config: Config) -> Config:
             hosts = await _hosts(config)
             with trio.fail_after(PATIENCE_S):
                 async with client.connect(hosts) as zk:
-                    members = (await alter(zk, _NOTHING, is_trial=True)).after.members or ()
+                    members = (await alter(zk, _NO_CHANGE, is_trial=True)).after.members or ()
         except client.ClientConfigError as error:
             raise StartError(f"join: {error}") from None
         except (client.ZooKeeperError, trio.TooSlowError, OSError) as error:

@@ -42,11 +42,11 @@ _options = combined(
 )
 
 
-def _hold(what: Literal["lock", "lead"], prefix: str, options: dict[str, Any]) -> None:
+def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     with lasting_imports():
-        from coord.cli.hold import Holding, Wanted
+        from coord.cli.hold import Holding
 
-    Holding(Wanted(what, prefix, **options)).main()
+    Holding(what=what, **options).main()
 
 
 @click.command()
@@ -66,7 +66,7 @@ def lock(**options: Any) -> None:
     the lock was lost, or no server answers; 75 the lock is taken (with --no-wait); 126 or 127
     COMMAND cannot be started.
     """
-    _hold("lock", "COORD_LOCK", options)
+    _hold("lock", options)
 
 
 @click.command()
@@ -79,4 +79,4 @@ def elect(**options: Any) -> None:
     The term ends when COMMAND exits. Signals, a lost term and the exit status are handled as in
     `coord lock`.
     """
-    _hold("lead", "COORD_TERM", options)
+    _hold("lead", options)

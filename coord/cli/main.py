@@ -5,7 +5,6 @@ import signal
 import sys
 from importlib import import_module
 from keyword import iskeyword
-from types import FrameType
 
 import click
 from click.shell_completion import CompletionItem
@@ -83,18 +82,16 @@ class Commands(click.Group):
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command. For a service, handle SIGHUP before the slow imports."""
-        if not unix.IS_HERE:
-            return super().resolve_command(context, args)
-        if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
-            context.obj = context.with_resource(Hangups())
-        unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # see `coord.__main__`
+        if unix.IS_HERE:
+            if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
+                context.obj = context.with_resource(Hangups())
+            unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # see `coord.__main__`
         return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:
         """Run the command."""
-        # in a container: the kernel drops signals that process 1 does not handle
-        if os.getpid() == 1:
-            signal.signal(signal.SIGTERM, _end)
+        if os.getpid() == 1:  # in a container, the kernel drops signals that it does not handle
+            signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
         return super().invoke(context)
 
 
@@ -117,7 +114,3 @@ def _print_version(context: click.Context, _option: click.Parameter, is_asked: o
 )
 def main() -> None:
     """A ZooKeeper-compatible coordination service with flexible quorums."""
-
-
-def _end(number: int, _frame: FrameType | None) -> None:
-    os._exit(128 + number)

@@ -19,6 +19,7 @@ from coord.cli.reconfiguration import (
     ReconfigClient,
     ReconfigError,
     abilities,
+    changing,
     connecting,
     dry_run_option,
     print_phases,
@@ -65,8 +66,7 @@ def new_member_arguments(name: str) -> Decorator:
     def gather(command: Callable[..., None]) -> Callable[..., None]:
         @wraps(command)
         def gathered(*, peer: Address, client: Address, no_check: bool, **others: Any) -> None:
-            skips_check = no_check or others["dry_run"]
-            command(new=NewMember(others.pop(name), peer, client, skips_check), **others)
+            command(new=NewMember(others.pop(name), peer, client, no_check), **others)
 
         return gathered
 
@@ -134,8 +134,6 @@ def add(
         await require_running(reconfig, new)
         reply = await reconfig.preview(first)
         print_phases(reply.before, _foreseen(reply.after, new.told(role), quorums))
-        if dry_run:
-            return
         await reconfig.change(first)
         if quorums:
             await _promote(reconfig, new, VOTER, quorums)
@@ -144,32 +142,25 @@ def add(
         what = "is a member, and votes when it has caught up" if no_wait else _does(role)
         print(f"replica {new.id} {what}")
 
-    run_reconfig(hosts, work)
+    run_reconfig(hosts, work, dry_run=dry_run)
 
 
 @member.command()
 @click.argument("replicas", nargs=-1, required=True, callback=parsed(_ids))
 @_quorums
-@dry_run_option
-@connecting
-async def remove(
-    reconfig: ReconfigClient, *, replicas: tuple[int, ...], quorums: str, dry_run: bool
-) -> None:
+@changing
+async def remove(reconfig: ReconfigClient, replicas: tuple[int, ...], quorums: str) -> None:
     """Remove REPLICAS, which then stop by themselves. Never reuse their ids."""
-    await reconfig.show_and_change(_line_of(quorums), ",".join(map(str, replicas)), dry_run=dry_run)
-    if not dry_run:
-        print(f"removed: {named(replicas)}")
+    await reconfig.show_and_change(_line_of(quorums), ",".join(map(str, replicas)))
+    print(f"removed: {named(replicas)}")
 
 
 @member.command()
 @click.argument("old", type=REPLICA_ID)
 @new_member_arguments("new")
 @_quorums
-@dry_run_option
-@connecting
-async def replace(
-    reconfig: ReconfigClient, *, old: int, new: NewMember, quorums: str, dry_run: bool
-) -> None:
+@changing
+async def replace(reconfig: ReconfigClient, old: int, new: NewMember, quorums: str) -> None:
     """Replace replica OLD, dead or alive, with replica NEW at PEER and CLIENT.
 
     Start NEW first, with an empty data folder. When it has caught up, it takes over OLD's vote in
@@ -181,37 +172,31 @@ async def replace(
     await require_running(reconfig, new)
     told = (await reconfig.preview(new.line(OBSERVER))).after
     print_phases(before, _foreseen(told, new.told(role), quorums, leaving=old))
-    if not dry_run:
-        await reconfig.change(new.line(OBSERVER))
-        await _promote(reconfig, new, role, quorums, leaving=old)
-        print(f"replica {new.id} {_does(role)} instead of replica {old}")
+    await reconfig.change(new.line(OBSERVER))
+    await _promote(reconfig, new, role, quorums, leaving=old)
+    print(f"replica {new.id} {_does(role)} instead of replica {old}")
 
 
 @member.command()
 @new_member_arguments("replica")
-@dry_run_option
-@connecting
-async def move(reconfig: ReconfigClient, *, new: NewMember, dry_run: bool) -> None:
+@changing
+async def move(reconfig: ReconfigClient, new: NewMember) -> None:
     """Change REPLICA's addresses to PEER (for replicas) and CLIENT (for clients).
 
     The replica keeps its data folder. If it finds the others by itself, you do not need this.
     """
     line = new.line(_member((await reconfig.look()).before, new.id).role)
     await require_running(reconfig, new)
-    await reconfig.show_and_change(line, dry_run=dry_run)
-    if not dry_run:
-        print(f"replica {new.id} is known at {new.peer} and {new.client}")
+    await reconfig.show_and_change(line)
+    print(f"replica {new.id} is known at {new.peer} and {new.client}")
 
 
 @member.command()
 @click.argument("replica", type=REPLICA_ID)
 @click.argument("new_role", metavar="[voter|observer]", type=click.Choice([VOTER, OBSERVER]))
 @_quorums
-@dry_run_option
-@connecting
-async def role(
-    reconfig: ReconfigClient, *, replica: int, new_role: str, quorums: str, dry_run: bool
-) -> None:
+@changing
+async def role(reconfig: ReconfigClient, replica: int, new_role: str, quorums: str) -> None:
     """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
     found = _member((await reconfig.look()).before, replica)
     if not found.client_address:
@@ -221,27 +206,23 @@ async def role(
     joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
     reply = await reconfig.preview(joining)
     print_phases(reply.before, _foreseen(reply.after, changed.told(new_role), quorums))
-    if not dry_run:
-        await reconfig.change(joining)
-        await await_member(reconfig, changed, lambda told: told.role == new_role)
-        print(f"replica {replica} {_does(new_role)}")
+    await reconfig.change(joining)
+    await await_member(reconfig, changed, lambda told: told.role == new_role)
+    print(f"replica {replica} {_does(new_role)}")
 
 
 @member.command()
 @click.argument("replica", type=REPLICA_ID)
-@dry_run_option
-@connecting
-async def readmit(reconfig: ReconfigClient, *, replica: int, dry_run: bool) -> None:
+@changing
+async def readmit(reconfig: ReconfigClient, replica: int) -> None:
     """Give REPLICA its vote back after it has lost its disk.
 
     The ensemble does this by itself, unless the leader has readmit = "manual".
     """
-    found = _member((await reconfig.look()).before, replica)
-    if found.is_whole:
+    if _member((await reconfig.look()).before, replica).is_whole:
         raise ReconfigError(f"replica {replica} votes, and has its original disk")
-    await reconfig.show_and_change(f"server.{replica}.disk=new", dry_run=dry_run)
-    if not dry_run:
-        print(f"replica {replica} votes again")
+    await reconfig.show_and_change(f"server.{replica}.disk=new")
+    print(f"replica {replica} votes again")
 
 
 async def _promote(
@@ -295,9 +276,8 @@ def _foreseen(told: EnsembleTold, new: MemberTold, quorums: str, leaving: int = 
 def _print_members(reply: AlterReply) -> None:
     table = compact_table(("replica", "role", "peer", "client", ""))
     for each in reply.after.members:
-        is_leader = each.id == reply.leader
-        shown = (each.id, "leader" if is_leader else each.role, each.peer_address)
-        table.add_row(*map(str, shown), each.client_address, _state(each))
+        role = "leader" if each.id == reply.leader else each.role
+        table.add_row(str(each.id), role, each.peer_address, each.client_address, _state(each))
     table_console().print(table)
 
 
@@ -311,7 +291,7 @@ def _state(each: MemberTold) -> str:
 
 async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
     """Refuse unless the replica runs at its address, without another ensemble's data."""
-    if new.skips_check:
+    if new.skips_check or reconfig.is_dry_run:
         return
     replica, place = new.id, new.client
     said = await _asked(place, reconfig.tls)

@@ -66,10 +66,7 @@ def migrate(source: str, listen: str, hosts: str) -> None:
         trio.TooSlowError: (UNAVAILABLE, no_answer),
         NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
         Unimplemented: (REFUSED, f"{shown(hosts)} is not coord, or an older release"),
-        ZooKeeperError: (
-            REFUSED,
-            lambda error: f"the migration failed: {type(error).__name__} {error}",
-        ),
+        ZooKeeperError: (REFUSED, lambda e: f"the migration failed: {type(e).__name__} {e}"),
         sockets.ListenError: (WRONG, str),
     }
     with data_errors(listen, unusable=WRONG, own=own), progress("znodes") as advance:
@@ -83,7 +80,7 @@ def migrate(source: str, listen: str, hosts: str) -> None:
                 raise ValueError(f"{each}: {NO_CHROOT}")
         if set(theirs.hosts.addresses) & set(ours.hosts.addresses):
             raise ValueError(f"--from and --hosts are one ensemble: {shown(hosts)}")
-        sys.exit(trio.run(lambda: Migration(theirs, ours, address, advance).run()))
+        sys.exit(trio.run(lambda: Migration(theirs, ours, advance).run(address)))
 
 
 def _environment_for(source: str) -> dict[str, str]:
@@ -95,12 +92,9 @@ def _environment_for(source: str) -> dict[str, str]:
 class Migration:
     """One run of `coord migrate`. The relay runs in this thread, the copy in another one."""
 
-    def __init__(
-        self, source: ClientConfig, target: ClientConfig, listen: Address, advance: Advance
-    ) -> None:
+    def __init__(self, source: ClientConfig, target: ClientConfig, advance: Advance) -> None:
         self._source = source
         self._target = target
-        self._listen = listen
         self._advance = advance
         self._relay = ClientRelay(source.hosts.addresses, target.hosts.addresses)
         self._copy: Copy | None = None
@@ -110,11 +104,11 @@ class Migration:
         """Set when the user asks for the switch. Belongs to the copy's loop."""
         self._has_switched = False
 
-    async def run(self) -> int:
+    async def run(self, listen: Address) -> int:
         """Run until SIGINT or SIGTERM. Return the exit status."""
         listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(each))
-            for each in sockets.listen("--listen", self._listen)
+            for each in sockets.listen("--listen", listen)
         ]
         sys.setswitchinterval(SWITCH_S)
         take_descriptors()  # two for each client

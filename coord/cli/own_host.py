@@ -95,7 +95,7 @@ def _files_of_processes() -> Iterator[Path]:
 
 
 def _files_by_ps() -> Iterator[Path]:
-    """Without /proc. `ps` shows no working directory, so relative names count from ours."""
+    """Ask `ps` instead of /proc. Relative names are resolved in our own working directory."""
     import subprocess  # imported here to keep the start on Linux quick
 
     with suppress(OSError, subprocess.SubprocessError):  # Windows has no `ps`, and no replicas

@@ -11,8 +11,7 @@ from typing import Any
 import attrs
 import click
 
-from coord.cli import figures, registers
-from coord.cli.figures import examples
+from coord.cli import figures
 from coord.cli.options import (
     EXISTING_FILE,
     REPLICA_ID,
@@ -22,8 +21,9 @@ from coord.cli.options import (
     json_option,
     option,
 )
+from coord.cli.registers import outcome, print_scene, read_scene, table_record
 from coord.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
-from coord.quorums.decisions import decided
+from coord.quorums.decisions import client_table, decided, decision_table
 from coord.quorums.planning import (
     Assumptions,
     Delays,
@@ -253,7 +253,7 @@ def _print_steps(first: QuorumSystem, steps: Sequence[Step], gone: frozenset[int
         print(f"{number}. {_command(step)}")
         print(f"   during: {step.obstacle or step.during}")
         print(f"   after:  {step.after}")
-        print(f"   blocked while these are down: {examples(step.stops_with)}")
+        print(f"   blocked while these are down: {figures.examples(step.stops_with)}")
 
 
 def _command(step: Step) -> str:
@@ -288,21 +288,15 @@ def explain(file: Path, *, as_json: bool) -> None:
 
     Exit status 1: two values are decided.
     """
-    try:
-        scene = registers.read_scene(file)
-    except registers.RegistersError as error:
-        raise click.UsageError(str(error)) from None
-    tables = {"contents": scene.contents}
-    if scene.owned:
-        tables["conclusions"] = scene.conclusions
+    states, quorums, owned = read_scene(file)
+    tables = {"contents": decision_table(states, quorums)}
+    if owned:
+        tables["conclusions"] = client_table(states, quorums, owned)
     if as_json:
-        record = {
-            name: registers.table_record(scene.states, table) for name, table in tables.items()
-        }
-        print(json.dumps(record, indent=2))
+        print(json.dumps({name: table_record(states, tables[name]) for name in tables}, indent=2))
     else:
         for name, table in tables.items():
             print("by the registers:" if name == "contents" else "for a client that read them:")
-            registers.print_scene(scene.states, table)
-            print(registers.outcome(table))
-    sys.exit(1 if len(decided(scene.contents)) > 1 else 0)
+            print_scene(states, table)
+            print(outcome(table))
+    sys.exit(1 if len(decided(tables["contents"])) > 1 else 0)

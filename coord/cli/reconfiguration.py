@@ -2,6 +2,7 @@
 
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from functools import partial, wraps
 from typing import Any, Final
 
@@ -17,10 +18,11 @@ from coord.cli.console import (
     give_up,
     with_reasons,
 )
-from coord.cli.options import flag
+from coord.cli.options import combined, flag
 from coord.cli.servers import client_config, hosts_option, run_connected, shown
 from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
 from coord.client.administration import alter
+from coord.frozen import define
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 from coord.wire.errors import Unimplemented
@@ -29,11 +31,8 @@ from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
 PATIENCE_S: Final = 30.0
 """The longest wait for a leader, or for another change to finish."""
 ASK_AGAIN_S: Final = 0.2
-NOTHING: Final = ReconfigRequest(None, None, None, -1)
-
 VOTER: Final = "voter"
 OBSERVER: Final = "observer"
-
 
 dry_run_option = flag("--dry-run", help="Only show what may fail before, during and after.")
 
@@ -46,24 +45,31 @@ class ReconfigError(Exception):
         self.status = status
 
 
+class _DryRunOver(Exception):  # noqa: N818  (no error)
+    """A dry run has reached its first change."""
+
+
+@define
 class ReconfigClient:
     """Reads, previews and changes the ensemble's configuration."""
 
-    def __init__(self, zk: Client, tls: ssl.SSLContext | None = None) -> None:
-        self._zk = zk
-        self.tls: Final = tls
-        """For asking replicas directly, such as those that are not members yet."""
+    _zk: Client
+    tls: ssl.SSLContext | None = None
+    """For asking replicas directly, such as those that are not members yet."""
+    is_dry_run: bool = False
 
     async def look(self) -> AlterReply:
         """Return the current configuration."""
-        return await self._ask(NOTHING, is_trial=True)
+        return await self._ask(_request("", ""), is_trial=True)
 
     async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
         """Return the result of a change without making it. Raises ReconfigError."""
         return await self._ask_until_free(_request(joining, leaving), is_trial=True)
 
     async def change(self, joining: str = "", leaving: str = "") -> None:
-        """Make a change. Raises ReconfigError."""
+        """Make a change. Raises ReconfigError. In a dry run, the command ends here."""
+        if self.is_dry_run:
+            raise _DryRunOver
         wanted = _request(joining, leaving)
         previewed = await self._ask_until_free(wanted, is_trial=True)
         try:
@@ -76,14 +82,11 @@ class ReconfigClient:
             if _shape(await self.look()) != _shape(previewed):
                 raise
 
-    async def show_and_change(
-        self, joining: str, leaving: str = "", *, dry_run: bool
-    ) -> AlterReply:
-        """Print what a change means, and make it unless this is a dry run."""
+    async def show_and_change(self, joining: str, leaving: str = "") -> AlterReply:
+        """Print what a change means, and make it."""
         reply = await self.preview(joining, leaving)
         print_phases(reply.before, reply.after)
-        if not dry_run:
-            await self.change(joining, leaving)
+        await self.change(joining, leaving)
         return reply
 
     async def _ask_until_free(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
@@ -111,7 +114,9 @@ class ReconfigClient:
         raise ReconfigError(NO_LEADER, UNAVAILABLE)
 
 
-def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) -> None:
+def run_reconfig(
+    hosts: str, work: Callable[[ReconfigClient], Awaitable[None]], *, dry_run: bool
+) -> None:
     """Connect and run `work`. An error exits with one line."""
     no_answer = f"no server of {shown(hosts)} serves: `coord status` says why"
     lost = "the connection was lost: `coord member list` says what was done"
@@ -122,11 +127,11 @@ def run_reconfig(hosts: str, work: Callable[[ReconfigClient], Awaitable[None]]) 
         ZooKeeperError: (REFUSED, lambda e: with_reasons(f"refused: {type(e).__name__}", e)),
         ValueError: (WRONG, str),
     }
-    with explained(ends):
+    with explained(ends), suppress(_DryRunOver):
         config = client_config(hosts)
         tls = None if config.tls is None else config.tls.context()
         try:
-            run_connected(config, lambda zk: work(ReconfigClient(zk, tls)))
+            run_connected(config, lambda zk: work(ReconfigClient(zk, tls, dry_run)))
         except ReconfigError as error:
             give_up(str(error), error.status)
 
@@ -136,10 +141,13 @@ def connecting(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
     @hosts_option
     @wraps(work)
-    def command(hosts: str, **options: Any) -> None:
-        run_reconfig(hosts, partial(work, **options))
+    def command(*, hosts: str, dry_run: bool = False, **options: Any) -> None:
+        run_reconfig(hosts, partial(work, **options), dry_run=dry_run)
 
     return command
+
+
+changing = combined(dry_run_option, connecting)
 
 
 def print_phases(before: EnsembleTold, after: EnsembleTold) -> None:

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from click import UsageError
 from rich.table import Table
 
 from coord.cli.console import table_console
-from coord.frozen import frozen
 from coord.quorums import QuorumError, excerpt
 from coord.quorums.decisions import (
     UNKNOWN,
@@ -16,9 +16,7 @@ from coord.quorums.decisions import (
     QuorumTable,
     Registers,
     allowed_values,
-    client_table,
     decided,
-    decision_table,
 )
 from coord.quorums.expression import replicas_of
 from coord.quorums.grammar import Tokens, read_expression
@@ -31,53 +29,30 @@ QUORUMS_A_LINE, QUORUMS_SHOWN = 3, 12
 """Up to 3 quorums share a line. Up to 12 get a line each. More are only counted."""
 
 
-class RegistersError(ValueError):
-    """The file is not a table of registers."""
-
-
-@frozen
-class Scene:
-    """A state table and a quorum table."""
-
-    states: tuple[Registers, ...]
-    quorums: QuorumTable
-    owned: frozenset[int]
-    """Register sets in which one client writes one value."""
-
-    @property
-    def contents(self) -> DecisionTable:
-        """The decisions that follow from the registers alone."""
-        return decision_table(self.states, self.quorums)
-
-    @property
-    def conclusions(self) -> DecisionTable:
-        """What a client may conclude that has read these registers."""
-        return client_table(self.states, self.quorums, self.owned)
-
-
-def read_scene(path: Path) -> Scene:
-    """Read a file with [registers] and [quorums]. Raises RegistersError."""
+def read_scene(path: Path) -> tuple[tuple[Registers, ...], QuorumTable, frozenset[int]]:
+    """Return a file's register sets, their quorums, and the numbers of the sets with one writer."""
     try:
         raw = read_toml(path)
     except (OSError, ValueError) as error:
-        raise RegistersError(f"{path}: {error}") from None
+        raise UsageError(f"{path}: {error}") from None
     if unknown := set(raw) - {"registers", "quorums", "owned"}:
-        raise RegistersError(f"{excerpt(min(unknown))}: the keys are registers, quorums and owned")
+        raise UsageError(f"{excerpt(min(unknown))}: the keys are registers, quorums and owned")
     rows, starts = raw.get("registers"), raw.get("quorums")
     if not isinstance(rows, dict) or not isinstance(starts, dict) or not rows:
-        raise RegistersError('[registers] and [quorums] are needed, each with R0 = "..."')
+        raise UsageError('[registers] and [quorums] are needed, each with R0 = "..."')
     states = [_row(name, number, text) for number, (name, text) in enumerate(rows.items())]
     if len({len(row) for row in states}) > 1 or len(states) > SETS_MAX:
-        raise RegistersError(
-            f"registers: each row needs one word per server; at most {SETS_MAX} rows"
-        )
-    return Scene(tuple(states), _quorum_table(starts, len(states[0])), _owned(raw.get("owned", [])))
+        raise UsageError(f"registers: each row needs one word per server; at most {SETS_MAX} rows")
+    quorums, owned = _quorum_table(starts, len(states[0])), raw.get("owned", [])
+    if not isinstance(owned, list):
+        raise UsageError('owned: a list is expected, such as ["R1", "R2"]')
+    return tuple(states), quorums, frozenset(_number(str(name)) for name in owned)
 
 
 def _row(name: str, number: int, text: object) -> dict[int, str]:
     words = text.split() if isinstance(text, str) else []
     if name != f"R{number}" or not 1 <= len(words) <= SERVERS_MAX:
-        raise RegistersError(
+        raise UsageError(
             f'registers: R{number} = "- A _ ?" is expected, a word for each of up to '
             f"{SERVERS_MAX} servers, not {excerpt(name)}"
         )
@@ -91,38 +66,28 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
             tokens = Tokens(str(text))
             expression = read_expression(tokens)
             if tokens.next:
-                raise RegistersError(f"quorums: {name}: unexpected {tokens.found()}")
+                raise UsageError(f"quorums: {name}: unexpected {tokens.found()}")
             quorums = tuple(sorted(minimal_quorums(expression)))
         except QuorumError as error:
-            raise RegistersError(f"quorums: {name}: {error}") from None
+            raise UsageError(f"quorums: {name}: {error}") from None
         except TooManyQuorumsError:
-            raise RegistersError(f"quorums: {name}: these are too many to list") from None
+            raise UsageError(f"quorums: {name}: these are too many to list") from None
         if expression.support >> servers:
-            raise RegistersError(f"quorums: {name} names a server after S{servers - 1}")
+            raise UsageError(f"quorums: {name} names a server after S{servers - 1}")
         found.append((_number(name), quorums))
     if not found or min(found)[0] != 0:
-        raise RegistersError("quorums: the table must begin with R0")
+        raise UsageError("quorums: the table must begin with R0")
     return QuorumTable(tuple(sorted(found)))
-
-
-def _owned(names: object) -> frozenset[int]:
-    if not isinstance(names, list):
-        raise RegistersError('owned: a list is expected, such as ["R1", "R2"]')
-    return frozenset(_number(str(name)) for name in names)
 
 
 def _number(name: str) -> int:
     if not name.startswith("R") or not name[1:].isdecimal() or len(name) > 9:
-        raise RegistersError(f"{excerpt(name)} is not a register set; write R0, R1, ...")
+        raise UsageError(f"{excerpt(name)} is not a register set; write R0, R1, ...")
     return int(name[1:])
 
 
 def print_scene(
-    states: Sequence[Registers],
-    table: DecisionTable,
-    *,
-    names: Sequence[str] = (),
-    server: str = "S",
+    states: Sequence[Registers], table: DecisionTable, names: Sequence[str] = (), server: str = "S"
 ) -> None:
     """Print register sets, their contents, and what each of their quorums decides."""
     columns = sorted(states[0])

@@ -94,9 +94,7 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     Exit status: 0 done; 1 FILE is damaged, the disk fails, or another replica of CONFIG serves; 2
     CONFIG or the data folder cannot be used, or FILE lacks that moment, as after a damaged log.
     """
-    own: Ends = {
-        ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {fault}" for fault in e.faults)),
-    }
+    own: Ends = {ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {x}" for x in e.faults))}
     with data_errors(file, unusable=WRONG, own=own):
         found = load(config)
         refuse_beside(found)

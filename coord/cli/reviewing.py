@@ -8,7 +8,7 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, give_up, with_reasons
+from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, with_reasons
 from coord.cli.options import combined, flag
 from coord.cli.servers import Result, run_connected, shown
 from coord.client import Client, ClientConfig, ConnectionLoss, ZooKeeperError
@@ -32,19 +32,22 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
     print(text.encode(encoding, "backslashreplace").decode(encoding))
 
 
-def file_error(error: OSError) -> str:
-    """Describe the error of a file whose name may hold control characters."""
-    return visible(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+def error_text(error: Exception) -> str:
+    """Describe an error whose file name or path may hold control characters."""
+    sentence = str(error)
+    if isinstance(error, ZooKeeperError):
+        sentence = f"{type(error).__name__}: {Exception.__str__(error)}"
+    elif isinstance(error, OSError) and error.filename:
+        sentence = f"{error.filename}: {error.strerror}"
+    return visible(with_reasons(sentence, error))
 
 
 def confirm(question: str) -> None:
     """Exit unless the user agrees."""
     sys.stdout.flush()
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
-    try:
+    with explained({}):
         answer = sys.stdin.readline()
-    except KeyboardInterrupt:
-        sys.exit(INTERRUPTED)
     if not answer.endswith("\n") or not sys.stdin.isatty():
         print(file=sys.stderr)
     if answer.strip().lower() not in ("y", "yes"):
@@ -61,15 +64,11 @@ def in_session(
 
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
-    try:
+    ends: Ends = {
+        trio.TooSlowError: (UNAVAILABLE, f"no server of {shown(hosts)} answers"),
+        ConnectionLoss: (UNAVAILABLE, error_text),
+        (ZooKeeperError, ChangedMeanwhile): (refused, error_text),
+        (PublishError, ValueError): (WRONG, error_text),
+    }
+    with explained(ends):
         return run_connected(config, work)
-    except KeyboardInterrupt:
-        sys.exit(INTERRUPTED)
-    except trio.TooSlowError:
-        give_up(f"no server of {shown(hosts)} answers", UNAVAILABLE)
-    except ZooKeeperError as error:
-        sentence = with_reasons(f"{type(error).__name__}: {Exception.__str__(error)}", error)
-        give_up(visible(sentence), UNAVAILABLE if isinstance(error, ConnectionLoss) else refused)
-    except (PublishError, ValueError) as error:
-        status = refused if isinstance(error, ChangedMeanwhile) else WRONG
-        give_up(visible(with_reasons(str(error), error)), status)

@@ -10,17 +10,27 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from typing import IO, Final, NoReturn, Protocol, Self
+from collections.abc import Mapping, Sequence
+from typing import IO, TYPE_CHECKING, Final, NoReturn
 
+import attrs
 import click
 import trio
 
 from coord import unix
-from coord.cli.console import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, warn, with_reasons
+from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, explained, warn, with_reasons
 from coord.cli.hangups import Hangups
 from coord.cli.servers import client_config, connected, shown
 from coord.client import Client, ClientConfig, ZooKeeperError
+from coord.client.config import for_any_client
+from coord.frozen import define
+
+if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
+    from coord.cli.groups import GroupChild as Child
+else:
+    from coord.cli.jobs import JobChild as Child
+
+__all__ = ["Child", "Running", "start_failure", "taken_signals"]
 
 FORWARDED: Final = tuple(
     getattr(signal, f"SIG{name}")
@@ -32,31 +42,28 @@ NOT_EXECUTABLE: Final = 126
 """These two are a shell's exit statuses for a command that cannot be started."""
 
 
+@define(eq=False)
 class Running(abc.ABC):
     """One run of `coord lock`, `elect` or `watch`."""
 
-    def __init__(self, hosts: str, path: str, command: Sequence[str]) -> None:
-        self.hosts: Final = hosts
-        self.path: Final = path
-        self.command: Final = command
-        self._child: Child | None = None
-        self._status = 0
-        self._has_hung_up: Callable[[], bool] = lambda: True
-        """Handles a SIGHUP, and returns whether it was a hang-up. `main` replaces it."""
+    hosts: str
+    path: str
+    command: Sequence[str]
+    _child: Child | None = attrs.field(default=None, init=False)
+    _status: int = attrs.field(default=0, init=False)
+    _hangups: Hangups | None = attrs.field(default=None, init=False)
+    """Without it, every SIGHUP counts as a hang-up."""
 
     def main(self) -> NoReturn:
         """Run, and exit with the status."""
         if self.command:
             refuse_missing(self.command)
-        if (context := click.get_current_context(silent=True)) and unix.IS_HERE:
-            hangups: Hangups = context.obj
-            self._has_hung_up = hangups.take
-            if self.command:
-                hangups.keep_nohup()
-        try:
+        if context := click.get_current_context(silent=True):
+            self._hangups = context.obj
+        if self._hangups and self.command:
+            self._hangups.keep_nohup()
+        with explained({}):
             sys.exit(trio.run(self.run))
-        except KeyboardInterrupt:
-            sys.exit(INTERRUPTED)
 
     async def run(self) -> int:
         """Return the exit status."""
@@ -69,8 +76,7 @@ class Running(abc.ABC):
                 self._give_up(f"no server of {shown(self.hosts)} answers", UNAVAILABLE)
             except ZooKeeperError as error:
                 path = self.path if self.path.isprintable() else repr(self.path)
-                sentence = f"{type(error).__name__}: {path}"
-                self._give_up(with_reasons(sentence, error), REFUSED)
+                self._give_up(with_reasons(f"{type(error).__name__}: {path}", error), REFUSED)
             except ValueError as error:
                 self._give_up(str(error), WRONG)
             nursery.cancel_scope.cancel()
@@ -82,6 +88,15 @@ class Running(abc.ABC):
     @abc.abstractmethod
     async def _work(self, zk: Client) -> None:
         """Do the command's own work."""
+
+    def _start(self, variables: Mapping[str, str], stdin: IO[bytes] | None = None) -> Child | None:
+        """Start the command. If that fails, say why and set the exit status."""
+        environment = {"COORD_HOSTS": for_any_client(self.hosts), **variables}
+        try:
+            self._child = Child(self.command, environment, stdin)
+        except OSError as error:
+            self._status = start_failure(self.command, error)
+        return self._child
 
     def _take(self, number: int) -> bool:
         """Handle a signal. Return whether to exit at once."""
@@ -101,14 +116,12 @@ class Running(abc.ABC):
         self._status = status
 
     async def _take_signals(
-        self,
-        everything: trio.CancelScope,
-        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+        self, everything: trio.CancelScope, *, task_status: trio.TaskStatus[None]
     ) -> None:
         with trio.open_signal_receiver(*taken_signals()) as arriving:
             task_status.started()
             async for number in arriving:
-                if unix.IS_HERE and number == unix.SIGHUP and not self._has_hung_up():
+                if self._hangups and number == unix.SIGHUP and not self._hangups.take():
                     self._pass_on_reload()
                 elif self._take(number):
                     everything.cancel()
@@ -124,48 +137,6 @@ def refuse_missing(command: Sequence[str]) -> None:
     if shutil.which(command[0]) is None:
         number = errno.EACCES if os.path.exists(command[0]) else errno.ENOENT
         sys.exit(start_failure(command, OSError(number, os.strerror(number))))
-
-
-class Child(Protocol):
-    """A running command with all its processes: see `groups` and, for Windows, `jobs`."""
-
-    group: int
-    """The number by which the guardian signals it."""
-
-    def __enter__(self) -> Self: ...
-
-    def __exit__(self, *_exception: object) -> None: ...
-
-    @property
-    def status(self) -> int | None:
-        """The exit status, or 128 + n after signal n; None while the child runs."""
-
-    @property
-    def has_left_some(self) -> bool:
-        """Whether any of its processes still runs."""
-
-    def signal(self, number: int) -> None:
-        """Send a signal to all its processes."""
-
-    async def wait(self) -> int:
-        """Wait for the child, and return its exit status."""
-
-
-def start_child(
-    command: Sequence[str],
-    environment: Mapping[str, str],
-    stdin: IO[bytes] | None = None,
-    prepare: Callable[[], object] | None = None,
-) -> Child:
-    """Start a command, with the arguments of `GroupChild`. Raises OSError."""
-    if sys.platform != "win32" and unix.IS_HERE:
-        from coord.cli.groups import GroupChild
-
-        return GroupChild(command, environment, stdin, prepare)
-    from coord.cli.jobs import JobChild
-
-    assert prepare is None, "only a fork can call it"
-    return JobChild(command, environment, stdin)
 
 
 def start_failure(command: Sequence[str], error: OSError) -> int:

@@ -45,11 +45,7 @@ def is_guessed(hosts: str) -> bool:
     return is_default and "COORD_HOSTS" not in os.environ
 
 
-def ask(host: str, port: int, word: str, tls: ssl.SSLContext | None = None, ip: str = "") -> str:
-    """Send a four-letter word, and return the answer. Raises OSError.
-
-    `ip` selects one of the host's addresses. By default the first that accepts is used.
-    """
+def _ask(host: str, port: int, word: str, tls: ssl.SSLContext | None, ip: str) -> str:
     from coord.wire.address import certified_name
 
     with _connected(ip or host, port) as plain:
@@ -78,16 +74,18 @@ def monitor(
 ) -> dict[str, str]:
     """Return a replica's status, with keys that lack the prefix `zk_`. Raises OSError.
 
-    `tell` includes texts, while `mntr` has only numbers. An older replica closes the connection on
-    `tell`, and has everything in `mntr`.
+    `ip` selects one of the host's addresses; by default the first that accepts is used. An older
+    replica closes the connection on the word `tell`, and has everything in `mntr`.
     """
-    try:
-        answer = ask(host, port, "tell", tls, ip)
-    except ConnectionResetError:
-        answer = ""
-    answer = answer or ask(host, port, "mntr", tls, ip)
+    answer = ""
+    with suppress(ConnectionResetError):
+        answer = _ask(host, port, "tell", tls, ip)
+    answer = answer or _ask(host, port, "mntr", tls, ip)
     rows = (line.partition("\t") for line in answer.splitlines())
-    return {key.removeprefix("zk_"): printable(value) for key, _tab, value in rows}
+    return {  # without control characters, which a terminal would obey
+        key.removeprefix("zk_"): "".join(each if each.isprintable() else " " for each in value)
+        for key, _tab, value in rows
+    }
 
 
 def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | None:
@@ -126,11 +124,6 @@ def shown(hosts: str) -> str:
     return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
 
 
-def printable(text: str) -> str:
-    """Replace control characters, so that foreign text is safe on a terminal."""
-    return "".join(letter if letter.isprintable() else " " for letter in text)
-
-
 def client_config(hosts: str) -> "ClientConfig":
     """Return the client's settings from `hosts`, which may be a URL, and from the environment.
 
@@ -166,10 +159,3 @@ def run_connected(config: "ClientConfig", work: Callable[["Client"], Awaitable[R
 
     # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
     return trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True)
-
-
-def hosts_for_command(hosts: str) -> str:
-    """Return COORD_HOSTS for a child command, in a form that any ZooKeeper client can use."""
-    from coord.client.config import for_any_client
-
-    return for_any_client(hosts)

@@ -7,7 +7,7 @@ promised one, are nil, because it stores nothing there any more. Earlier epochs 
 adopted history has replaced them.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from coord.cli.registers import outcome, print_scene, table_record
 from coord.frozen import frozen
@@ -22,12 +22,10 @@ from coord.quorums.decisions import (
 )
 from coord.quorums.expression import Expression
 from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
-from coord.status.diagnosis import needed, newest_of
+from coord.status.diagnosis import Row, needed, newest_of
 
 SLOTS_SHOWN = 5
 ADOPTED = "coord_adopted_epoch"
-
-Row = Mapping[str, str]
 
 
 @frozen
@@ -97,28 +95,15 @@ def uncommitted_slots(rows: Sequence[Row]) -> list[LogSlot]:
     }
     epochs = {int(row[key]) for row in voting.values() for key in ("coord_epoch", ADOPTED)} - {0}
     indexes = {i for row in voting.values() for i in _entries(row) if i > _committed(newest)}
-    return [
-        _slot(index, sorted(epochs), voters, voting, quorums)
-        for index in sorted(indexes)[-SLOTS_SHOWN:]
-    ]
-
-
-def _slot(
-    index: int,
-    epochs: Sequence[int],
-    voters: Sequence[int],
-    voting: Mapping[int, Row],
-    quorums: QuorumTable,
-) -> LogSlot:
-    registers = tuple(
-        {
-            voter: _contents(voting[voter], index, epoch) if voter in voting else UNKNOWN
-            for voter in voters
-        }
-        for epoch in epochs
-    )
-    owned = frozenset(range(len(epochs)))
-    return LogSlot(index, tuple(epochs), registers, client_table(registers, quorums, owned))
+    found, owned = [], frozenset(range(len(epochs)))
+    for index in sorted(indexes)[-SLOTS_SHOWN:]:
+        registers = tuple(
+            {voter: _contents(voting.get(voter), index, epoch) for voter in voters}
+            for epoch in sorted(epochs)
+        )
+        table = client_table(registers, quorums, owned)
+        found.append(LogSlot(index, tuple(sorted(epochs)), registers, table))
+    return found
 
 
 def _listed(quorums: Expression) -> QuorumTable | None:
@@ -129,14 +114,13 @@ def _listed(quorums: Expression) -> QuorumTable | None:
         return None
 
 
-def _contents(row: Row, index: int, epoch: int) -> str:
-    adopted, promised = int(row[ADOPTED]), int(row["coord_epoch"])
-    if epoch < adopted:
+def _contents(row: Row | None, index: int, epoch: int) -> str:
+    if row is None or epoch < (adopted := int(row[ADOPTED])):
         return UNKNOWN
     if epoch == adopted and index <= int(row["coord_durable_index"]):
         entry_epoch = _entries(row).get(index)
         return UNKNOWN if entry_epoch is None else written(entry_epoch)
-    return NIL if epoch < promised else UNWRITTEN
+    return NIL if epoch < int(row["coord_epoch"]) else UNWRITTEN
 
 
 def _committed(row: Row) -> int:

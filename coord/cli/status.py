@@ -4,7 +4,7 @@ import json
 import os
 import sys
 from collections.abc import Sequence
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 import attrs
 import click
@@ -65,12 +65,12 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     verdict = diagnose(rows)
     uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
     if as_json:
-        told: list[Any] = [{**row, "verdict": attrs.asdict(verdict)} for row in rows]
+        told = [{**row, "verdict": attrs.asdict(verdict)} for row in rows]
         print(json.dumps([*told, *map(slot_record, uncommitted)], indent=2))
     else:
         _print(rows, verdict.findings)
-    if explain and not as_json:
-        print_slots(uncommitted)
+        if explain:
+            print_slots(uncommitted)
     sys.exit(verdict.status_for(len(rows), strict=strict))
 
 

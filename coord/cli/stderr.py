@@ -81,22 +81,6 @@ def _time(record: logging.LogRecord) -> str:
     return datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="milliseconds")
 
 
-class TextLine(logging.Formatter):
-    """`2026-01-31T23:59:59.999+01:00 WARNING replica 1: …`, or `coord: …` for a fatal error."""
-
-    def format(self, record: logging.LogRecord) -> str:
-        """Format a record. Audit records are always JSON."""
-        if hasattr(record, "audit"):
-            return _JSON.format(record)
-        message = printable(record.getMessage())
-        if record.levelno >= logging.CRITICAL:
-            return f"coord: {message}"
-        replica = getattr(record, "replica", None)
-        who = f"replica {replica}: " if replica is not None else ""
-        line = f"{_time(record)} {record.levelname} {who}{message}"
-        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
-
-
 class JsonLine(logging.Formatter):
     """`{"time": …, "level": …, "replica": …, "message": …}`."""
 
@@ -113,7 +97,20 @@ class JsonLine(logging.Formatter):
         return json.dumps(fields, ensure_ascii=False)
 
 
-_JSON: Final = JsonLine()
+class TextLine(JsonLine):
+    """`2026-01-31T23:59:59.999+01:00 WARNING replica 1: …`, or `coord: …` for a fatal error."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Format a record. Audit records are always JSON."""
+        if hasattr(record, "audit"):
+            return super().format(record)
+        message = printable(record.getMessage())
+        if record.levelno >= logging.CRITICAL:
+            return f"coord: {message}"
+        replica = getattr(record, "replica", None)
+        who = f"replica {replica}: " if replica is not None else ""
+        line = f"{_time(record)} {record.levelname} {who}{message}"
+        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
 class StandardError(logging.Handler):

@@ -45,25 +45,22 @@ def commit(package: Path) -> str:
         except (OSError, subprocess.SubprocessError):
             return ""
         return found.stdout.strip()
-    record = package / COMMIT
-    return record.read_text().strip() if record.exists() else ""
+    return _recorded(package / COMMIT).strip()
 
 
-def why_not_compiled(package: Path = PACKAGE) -> str:
-    """Return why the build could not compile, or ""."""
-    record = package / NOT_COMPILED
-    return record.read_text(encoding="utf-8") if record.exists() else ""
+def _recorded(file: Path) -> str:
+    return file.read_text(encoding="utf-8") if file.exists() else ""
 
 
 def _build(package: Path) -> str:
     if not _compiled_files(package):
-        reason = why_not_compiled(package)
+        reason = _recorded(package / NOT_COMPILED)
         return f"not compiled: {reason}" if reason else "not compiled"
     return "compiled from other sources: install it again" if outdated(package) else "compiled"
 
 
 def _compiled_files(package: Path) -> list[Path]:
-    """Uses `os.walk`: this runs at every start of a replica, and `rglob` is five times slower."""
+    # This runs at every start of a replica, and `rglob` is five times slower than `os.walk`.
     found: list[Path] = []
     for folder, folders, names in os.walk(package):
         folders[:] = (each for each in folders if each != "__pycache__")
@@ -73,9 +70,7 @@ def _compiled_files(package: Path) -> list[Path]:
 
 def outdated(package: Path = PACKAGE) -> list[str]:
     """Return the modules whose source has changed since they were compiled."""
-    record = package / COMPILED
-    digests = json.loads(record.read_text()) if record.exists() else {}
-    found = []
+    digests, found = json.loads(_recorded(package / COMPILED) or "{}"), []
     for path in _compiled_files(package):
         name, dot, suffix = path.name.partition(".")
         # The library that all compiled modules share has no source of its own.

@@ -4,17 +4,17 @@ import json
 import os
 import signal
 import tempfile
-from collections.abc import Mapping, Sequence
 from typing import IO
 
 import click
 
 from coord.cli.console import warn
 from coord.cli.options import command_argument, flag, json_option
-from coord.cli.running import Running, start_child, start_failure
-from coord.cli.servers import hosts_for_command, hosts_option
+from coord.cli.running import Running
+from coord.cli.servers import hosts_option
 from coord.cli.znode import for_terminal, print_line, record
 from coord.client import Client, Znode
+from coord.frozen import define
 
 
 @click.command()
@@ -38,7 +38,7 @@ def watch(hosts: str, path: str, command: tuple[str, ...], **flags: bool) -> Non
     usage; 69 no server answers; 128 + n after signal n, which COMMAND gets too. SIGHUP ends the
     watch only if the terminal hangs up; otherwise it reopens the log file.
     """
-    Watching(hosts, path, command, **flags).main()
+    Watching(hosts=hosts, path=path, command=command, **flags).main()
 
 
 def _scratch() -> IO[bytes]:
@@ -48,24 +48,15 @@ def _scratch() -> IO[bytes]:
     return tempfile.TemporaryFile()
 
 
+@define(eq=False, kw_only=True)
 class Watching(Running):
     """One run of `coord watch`."""
 
-    def __init__(
-        self,
-        hosts: str,
-        path: str,
-        command: Sequence[str],
-        *,
-        as_json: bool,
-        once: bool,
-        fail: bool,
-    ) -> None:
-        super().__init__(hosts, path, command)
-        self._as_json = as_json
-        self._once = once
-        self._fail = fail
-        self._signal = 0
+    _as_json: bool
+    _once: bool
+    _fail: bool
+    _signal: int = 0
+    """The signal that ends the watch, once the command has exited."""
 
     async def run(self) -> int:
         """Return the exit status."""
@@ -94,16 +85,18 @@ class Watching(Running):
                 return
 
     async def _handle(self, state: Znode | None) -> None:
+        variables = {
+            "COORD_WATCH_PATH": self.path,
+            "COORD_WATCH_EXISTS": "0" if state is None else "1",
+            "COORD_WATCH_VERSION": "" if state is None else str(state.stat.version),
+            "COORD_WATCH_ZXID": "" if state is None else str(state.stat.mzxid),
+        }
         with _scratch() as data:
             data.write(b"" if state is None else state.data)
             data.seek(0)
-            try:
-                child = start_child(self.command, self._environment(state), data)
-            except OSError as error:
-                self._status = start_failure(self.command, error)
+            if (child := self._start(variables, data)) is None:
                 return
         with child:
-            self._child = child
             try:
                 self._status = await child.wait()
             finally:
@@ -112,12 +105,3 @@ class Watching(Running):
                 self._child = None
         if self._status and not self._signal:
             warn(f"{self.command[0]} ended with status {self._status}")
-
-    def _environment(self, state: Znode | None) -> Mapping[str, str]:
-        return {
-            "COORD_HOSTS": hosts_for_command(self.hosts),
-            "COORD_WATCH_PATH": self.path,
-            "COORD_WATCH_EXISTS": "0" if state is None else "1",
-            "COORD_WATCH_VERSION": "" if state is None else str(state.stat.version),
-            "COORD_WATCH_ZXID": "" if state is None else str(state.stat.mzxid),
-        }

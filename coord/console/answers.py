@@ -16,5 +16,5 @@ class NotShownError(Exception):
 
 
 def in_hex(number: int) -> str:
-    """Write a zxid or a session id, which are too long for a number of JavaScript."""
+    """Format a zxid or a session id as text: a JavaScript number cannot hold 64 bits."""
     return f"0x{number & (1 << 64) - 1:x}"

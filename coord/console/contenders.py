@@ -29,7 +29,7 @@ _LIBRARIES: Final = {
     "Curator": re.compile(rb"_c_[0-9a-f-]{36}-"),
     "go-zookeeper": re.compile(rb"_c_[0-9a-f]{32}-"),
 }
-"""By what precedes the tag in a name."""
+"""What precedes the tag in each library's names."""
 _READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
 _UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
 _SHARED: Final = re.compile(rb"__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-")
@@ -72,7 +72,7 @@ class QueueHolder(NamedTuple):
 
     znode: QueuedZnode
     cause: Departure | None = None
-    """The known departure that let it in."""
+    """The departure that made it a holder, if that is known."""
 
 
 @attrs.frozen
@@ -85,7 +85,7 @@ class RecipeQueue:
     waiters: list[QueuedZnode]
     holders_at: bytes
     waiters_at: bytes
-    """The parents of their znodes."""
+    """The parent znodes of the holders and of the waiters."""
     is_complete: bool
     """False: there are too many children to list, so the order is unknown."""
 

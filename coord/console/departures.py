@@ -23,7 +23,7 @@ COLLECT_EVERY_S: Final = 0.25
 PARENTS_MAX: Final = 1000
 PARENT_BYTES_MAX: Final = 4096
 DEPARTURES_MAX: Final = 64
-"""A parent with more keeps only those that date its present holds."""
+"""Above this many departures, a parent keeps only those that began its current holds."""
 
 
 class HoldDates:
@@ -39,7 +39,7 @@ class HoldDates:
         """Departures up to this zxid and time may be unknown."""
 
     def collect(self) -> float:
-        """Take the departures out of the ring; a chore."""
+        """Move the departures out of the ring. Return the seconds until this chore is due again."""
         machine, deletions = self._replica.machine, self._replica.clients.deletions
         if machine is not self._machine or self._replica.reload.is_needed:
             self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)

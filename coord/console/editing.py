@@ -33,7 +33,7 @@ CHANGED: Final = "somebody has changed {} meanwhile; nothing was written"
 
 @attrs.frozen
 class EditingRules:
-    """What a replica's file says about editing."""
+    """A replica's configuration for editing."""
 
     editors: tuple[str, ...] = ()
     hosts: frozenset[str] = frozenset()
@@ -43,7 +43,7 @@ class EditingRules:
     has_history: bool = False
 
     def is_editor(self, authorization: bytes) -> bool:
-        """Tell whether the header names an editor with the right password."""
+        """Whether the header names an editor with the right password."""
         scheme, _, credential = authorization.partition(b" ")
         if scheme != b"digest" or b":" not in credential[1:]:
             return False

@@ -1,6 +1,8 @@
 """The console's view of the ensemble, from what each replica reports, as in `coord status`."""
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from itertools import islice
 from typing import Any, Final
 
 import attrs
@@ -8,8 +10,9 @@ import attrs
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.epochs import owner_of
 from coord.consensus.membership import Membership
-from coord.console.quorums import told_quorums
 from coord.console.sessions import Whereabouts
+from coord.quorums.expression import Expression, replicas_of
+from coord.quorums.intersection import TooManyQuorumsError, minimal_quorums
 from coord.quorums.tolerance import LiveVoters, Tolerance, named, shortage, tolerance
 from coord.replica.replica import Replica
 from coord.status.diagnosis import WELL, Row, counting, diagnose, leader_of, releases, remarks
@@ -27,6 +30,8 @@ FIGURES: Final = {
     "uptime_ms": "uptime",
 }
 """The page shows these of each replica, and derives rates from the counters."""
+QUORUMS_SHOWN: Final = 20
+QUORUMS_COUNTED: Final = 1000
 
 
 @attrs.define
@@ -88,8 +93,23 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
             }
             for member in members
         ],
-        "quorums": told_quorums(membership.system),
+        "quorums": {
+            "text": membership.system.text,
+            "replication": smallest_quorums(membership.system.replicates),
+            "election": smallest_quorums(membership.system.elects),
+        },
     }
+
+
+@lru_cache(maxsize=16)
+def smallest_quorums(expression: Expression) -> Mapping[str, Any]:
+    """Return the number of minimal quorums, and the smallest of them."""
+    try:
+        found = [replicas_of(each) for each in islice(minimal_quorums(expression), QUORUMS_COUNTED)]
+    except TooManyQuorumsError:
+        found = []
+    found.sort(key=lambda quorum: (len(quorum), quorum))
+    return {"count": len(found), "sets": found[:QUORUMS_SHOWN]}
 
 
 def _rows(

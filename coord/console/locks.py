@@ -22,12 +22,12 @@ from coord.status.status import Status
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
-"""Holders, and waiters, of one queue that are described; the others are counted."""
+"""This many holders and this many waiters of a queue are described; the others are counted."""
 DATA_BYTES_MAX: Final = 200
 
 
 class LockView:
-    """One answer for one reader."""
+    """Builds the answer for one user."""
 
     def __init__(
         self, tree: VisibleTree, dates: HoldDates, clients: Mapping[int, Whereabouts], now_ms: int

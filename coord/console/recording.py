@@ -15,7 +15,7 @@ from coord.virtual.disk import MemoryDisk
 from coord.virtual.timeline import Timeline
 
 TAIL: Final = 8
-"""So many entries at the end of a log are shown."""
+"""The page shows this many entries from the end of a log."""
 LABELS: Final = {
     "PreVote": ("election", "pre-vote?"),
     "Prepare": ("election", "promise?"),
@@ -32,6 +32,12 @@ LABELS: Final = {
     "FinalWord": ("write", "my votes"),
 }
 """The kind and the label of a message, by its class."""
+NEW_ROLES: Final = {
+    "candidate": "stands for election in epoch {}",
+    "elected": "has the promises of an election quorum",
+    "leader": "leads epoch {}",
+    "stalled": "hears no replication quorum, and stops serving",
+}
 
 
 @attrs.frozen
@@ -43,7 +49,7 @@ class ForwardedWrite:
 
 @attrs.define(eq=False)
 class Flight:
-    """The way of one message. A lost message ends before it comes."""
+    """One message in transit. For a lost message, `ends_ms` is before `comes_ms`."""
 
     sender: int
     receiver: int
@@ -108,7 +114,7 @@ class RunRecording:
         return flight
 
     def has_vote(self, number: int) -> bool:
-        """Tell whether the disk of a replica counts in quorums."""
+        """Whether the disk of a replica counts in quorums."""
         return self._admitted.get(number) in (None, self._disks[number].disk_id)
 
     def holders(self, entry: LogEntry) -> list[int]:
@@ -170,18 +176,9 @@ class RunRecording:
         who, epoch, owner = f"Replica {now['id']}", now["promised"] >> 16, owner_of(now["promised"])
         if now["promised"] != before["promised"] and owner != now["id"]:
             self.narrate(f"{who} promises epoch {epoch} to replica {owner}.")
-        match before["role"], now["role"]:
-            case old, new if old == new:
-                pass
-            case _, "candidate":
-                self.narrate(f"{who} stands for election in epoch {epoch}.")
-            case _, "stalled":
-                self.narrate(f"{who} hears no replication quorum, and stops serving.")
-            case _, "elected":
-                self.narrate(f"{who} has the promises of an election quorum.")
-            case _, "leader":
-                self.narrate(f"{who} leads epoch {epoch}.")
-            case "leader" | "elected" | "stalled", _:
-                self.narrate(f"{who} no longer leads.")
-            case _:
-                pass
+        if now["role"] == before["role"]:
+            return
+        if now["role"] in NEW_ROLES:
+            self.narrate(f"{who} {NEW_ROLES[now['role']].format(epoch)}.")
+        elif before["role"] in ("leader", "elected", "stalled"):
+            self.narrate(f"{who} no longer leads.")

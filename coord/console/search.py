@@ -19,27 +19,24 @@ from coord.state.paths import child_of
 from coord.state.tree import DataTree
 
 FOUND_MAX: Final = 50
-"""Paths in one answer."""
 LOOKED_AT_MAX: Final = 20_000
-"""Znodes for one answer."""
 LOOKED_AT_BYTES_MAX: Final = 16 << 20
-"""Of their paths: a name may be as long as a request."""
+"""An answer ends after this many matches, visited znodes, or bytes of visited paths."""
 LISTED_MAX: Final = 2_000_000
-"""Names that are read of one znode's children: that takes a second or two."""
+"""The search reads at most this many children of one znode, which takes a second or two."""
 FINISHED_MAX: Final = 500_000
-"""Children of the znodes that one answer has left behind. Those of the znodes that it is still
-below do not count: the next answer would have to list them again."""
+"""An answer also ends once the subtrees that it has finished had this many children. The children
+of unfinished znodes do not count, because the next answer lists them again."""
 ZNODES_AT_ONCE: Final = 100
-"""In one step: each may have to be read from the disk."""
 NAMES_AT_ONCE: Final = 2_000
-"""In one step."""
+"""One step visits this many znodes, each perhaps on disk, or lists this many names."""
 
 
 class TreeSearch:
     """One answer of a search for the paths whose last part contains a text, in any case."""
 
     def __init__(self, tree: VisibleTree, text: str, after: str) -> None:
-        """`after`: where the answer before has ended; empty for the first."""
+        """`after` is the path at which the previous answer ended, or "" for the first answer."""
         self._tree = tree
         self._wanted = text.lower()
         self._last = after.encode()
@@ -52,8 +49,8 @@ class TreeSearch:
     def answer(self) -> dict[str, Any]:
         """Return what was found, and what was not searched.
 
-        That is what follows `after`, what lies below so many `closed` znodes, and some children of
-        those that are `too_wide`.
+        Not searched are the paths after `after`, the subtrees that the user may not read (`closed`
+        counts them), and some children of the znodes in `too_wide`.
         """
         return {
             "found": self._found,
@@ -145,6 +142,6 @@ class TreeSearch:
 
 
 def _enough_of(names: list[bytes]) -> int:
-    """Return how many of these names fill an answer, if the first has been looked at before."""
+    """Return how many of these names fill an answer. The first may be the previous answer's."""
     sizes = list(accumulate(map(len, names[1:LOOKED_AT_MAX])))
     return 2 + bisect_left(sizes, LOOKED_AT_BYTES_MAX)

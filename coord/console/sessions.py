@@ -11,11 +11,11 @@ from coord.status.status import Status
 
 SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
-"""Ephemeral znodes of one session that are named; the others are counted."""
+"""This many ephemeral znodes of a session are named; the others are counted."""
 NAMES_AT_ONCE: Final = 500
 """One step lists this many paths or clients."""
 LONG_PATH_BYTES: Final = 1000
-"""Against the limit of a listing, this many bytes of paths count as one more path."""
+"""This many bytes of paths count as one more path towards the limit of a listing."""
 
 
 class Whereabouts(NamedTuple):

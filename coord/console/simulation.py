@@ -54,7 +54,7 @@ class SimulatedReplica(NodeDriver):
         self.node = Node(settings, Recovered(hard=disk.hard), disk, draw, run.now_ms)
         self.started_ms = self._ticked_ms = run.now_ms
         self._pending: dict[str, tuple[object, int]] = {}
-        """For each write of its clients: by which route it was last sent, and when."""
+        """For each write of its clients: the epoch, window and time of the last attempt."""
         self._forwarded: dict[str, None] = {}
         """The writes that it is to propose as the leader."""
 
@@ -163,7 +163,7 @@ class SimulatedReplica(NodeDriver):
 
 
 class SimulatedVoters:
-    """One run: voters that start with empty disks at time 0, and the acts that befall them."""
+    """One run: voters that start with empty disks at time 0, and what the user does to them."""
 
     def __init__(self, voters: int, quorums: str, draw: Draw) -> None:
         self.timeline = Timeline()

@@ -24,7 +24,7 @@ ACTS_MAX: Final = 100
 RUN_MS_MAX: Final = 20_000
 """The page takes 7 minutes to show a quiet run of this length, and longer for a busy one."""
 RUNS_MAX: Final = 2
-"""So many runs are computed at a time."""
+"""A replica computes at most this many runs at a time."""
 EVENTS_AT_ONCE: Final = 8
 """The events of one step; they take about 1 ms."""
 QUORUMS_SHOWN: Final = 9

@@ -33,10 +33,10 @@ class ReplicaTimeline:
         self._latency = replica.clients.latency.durations()
         self._lag = 0
         self._has_served = replica.serves
-        """Without a break. The writes that a replica catches up on did not happen now."""
+        """Whether it has served during all of this sample. Catching up must not count as writes."""
 
     def look(self) -> float:
-        """Note the lag, and end a sample if it is due; a chore."""
+        """Note the lag, and end a sample if it is due. Return the seconds until the next call."""
         replica, node = self._replica, self._replica.node
         if not self._since_ms or (replica.serves and not self._has_served):
             self._begin()

@@ -65,9 +65,8 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
             raise NotShownError(401, "write the Authorization as: digest user:password") from None
     demanded = replica.settings.limits.require_auth
     if demanded and not any(each.scheme in demanded for each in identities):
-        raise NotShownError(
-            401, f"this replica requires a login by {' or '.join(sorted(demanded))}"
-        )
+        schemes = " or ".join(sorted(demanded))
+        raise NotShownError(401, f"this replica requires a login by {schemes}")
     return identities
 
 
@@ -109,7 +108,7 @@ class VisibleTree:
         return record if record is not None and self.may_read(record) else None
 
     def may_read(self, record: bytes) -> bool:
-        """Tell whether the user may read a znode."""
+        """Whether the user may read a znode."""
         return may_read(znode.acl_of(record), self.identities)
 
     def _child(self, parent: bytes, name: bytes) -> dict[str, Any]:

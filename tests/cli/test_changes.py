@@ -71,15 +71,17 @@ async def test_who_is_away_is_missed_in_each_phase(servers, reconfig):
         await reconfig.preview("quorums=simple L=4 R=2")
 
 
-async def test_a_removal_that_is_refused_only_as_a_retry_counts_as_made(servers, reconfig):
+async def test_a_removal_that_is_refused_only_as_a_retry_counts_as_made(
+    servers, reconfig, monkeypatch
+):
     ask, dropped = reconfig._ask, []
 
-    async def lose_the_reply_of_the_change(wanted, *, is_trial):
+    async def lose_the_reply_of_the_change(_self, wanted, *, is_trial):
         if not is_trial:
             dropped.append(await ask(wanted, is_trial=False))
         return await ask(wanted, is_trial=is_trial)
 
-    reconfig._ask = lose_the_reply_of_the_change
+    monkeypatch.setattr(ReconfigClient, "_ask", lose_the_reply_of_the_change)
     await reconfig.change("", str(min(set(servers.replicas) - {servers.leader})))
     assert dropped
     assert len((await reconfig.look()).after.members) == 4

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from coord.cli.dev import _EndedError, _Signals
+from coord.cli.dev import _EndedError, _Ensemble
 from coord.cli.groups import GroupChild
 from coord.cli.hangups import _reopen
 from coord.cli.jobs import JobChild
@@ -39,11 +39,13 @@ def test_after_each_rotation_lines_are_appended_to_the_new_log(tmp_path):
             assert path.read_bytes() == b"another process\nours\n"
 
 
-def test_dev_raises_an_early_signal_once():
-    with _Signals() as signals:
-        for _again in range(2):
-            signal.raise_signal(signal.SIGTERM)
-            with pytest.raises(_EndedError), signals.raised():
-                pass
-            with signals.raised():
-                pass
+def test_dev_raises_an_early_signal_once(tmp_path):
+    before = signal.getsignal(signal.SIGTERM)
+    ensemble = _Ensemble(tmp_path, [], [], [], [])
+    with ensemble:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.raise_signal(number)
+            with pytest.raises(_EndedError, match=f"^{number:d}$"):
+                ensemble.pause(0)
+            ensemble.pause(0)
+    assert signal.getsignal(signal.SIGTERM) == before

@@ -11,7 +11,7 @@ import trio.testing
 
 from coord.cli import backup_file, member
 from coord.cli.guardian import Guardian
-from coord.cli.hold import Holding, Wanted
+from coord.cli.hold import Holding
 from coord.cli.reconfiguration import ReconfigError
 from coord.cli.stderr import StandardError
 from coord.cli.watch import Watching
@@ -23,9 +23,9 @@ from tests.episodes import twice_async
 
 __all__ = ["fake", "shell"]
 
+RUNNING = {"hosts": "one:1", "path": "/a", "command": ["true"]}
 WORLD = {
     "_nursery": "the test's tasks",
-    "_connect": "the test's servers",
     "history": "one line per command",
     "client_nowait": "has its own episodes",
 }
@@ -95,16 +95,17 @@ async def test_a_quota_keeps_its_other_limits(shell, capfd):
 
 
 async def test_watch_keeps_nothing_of_a_command_that_has_ended():
-    watching = Watching("one:1", "/a", ["true"], as_json=False, once=False, fail=False)
+    watching = Watching(**RUNNING, as_json=False, once=False, fail=False)
     await twice_async(watching, lambda watching: watching._handle(None))
 
 
 async def test_lock_keeps_nothing_of_a_command_that_has_ended():
     """In real time: a clock that jumps would not wait for the command."""
-    wanted = Wanted("lock", "COORD_LOCK", "one:1", "/a", ["true"], "me", "coord", True, None)
+    options = {"data": "me", "layout": "coord", "wait": True, "session_timeout": None}
+    holding = Holding(**RUNNING, what="lock", **options)
     async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:
-        times = {"_deadline": "a clock", "_grace_s": "from the session"}
-        await twice_async(Holding(wanted), lambda holding: holding._work(zk), may_differ=times)
+        times = {"_deadline": "a clock"}
+        await twice_async(holding, lambda holding: holding._work(zk), may_differ=times)
         assert await zk.get_ephemerals("/") == []
 
 

@@ -2,8 +2,9 @@
 
 import pytest
 
-from coord.cli.servers import client_config, hosts_for_command
+from coord.cli.servers import client_config
 from coord.client import Auth
+from coord.client.config import for_any_client
 
 
 @pytest.mark.parametrize(
@@ -15,7 +16,7 @@ from coord.client import Auth
     ],
 )
 def test_a_command_is_told_the_servers_as_any_client_reads_them(hosts, said):
-    assert hosts_for_command(hosts) == said
+    assert for_any_client(hosts) == said
 
 
 def test_a_url_for_the_servers_leaves_the_other_variables_in_force(monkeypatch):

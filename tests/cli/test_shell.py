@@ -2,12 +2,15 @@
 
 import io
 import json
+import math
 import pwd
 from fnmatch import fnmatchcase
 from typing import cast
 
 import pytest
 import trio.testing
+from prompt_toolkit.completion import CompleteEvent
+from prompt_toolkit.document import Document
 from prompt_toolkit.history import InMemoryHistory
 
 from coord.cli.shell import prompt
@@ -36,12 +39,14 @@ addWatch m: | addauth | close | config c w s | connect | create s e c t: | delet
 
 
 @pytest.fixture
-async def shell(fake):
-    def connect(hosts, instrument):
-        return fake.connect(hosts, instruments=[instrument])
+async def shell(fake, monkeypatch):
+    async def resolved(_addresses):
+        """The names of the servers in memory need no look-up."""
 
+    monkeypatch.setattr("coord.cli.shell.shell.connect", fake.connect)
+    monkeypatch.setattr("coord.cli.shell.shell.await_names", resolved)
     async with trio.open_nursery() as nursery:
-        shell = Shell(nursery, COMMANDS, HOSTS, Output(as_json=False, colours=False), connect)
+        shell = Shell(nursery, COMMANDS, HOSTS, Output(as_json=False, colours=False))
         await shell.connection.open(HOSTS)
         yield shell
         await shell.connection.close()
@@ -196,8 +201,8 @@ async def test_the_stat_is_written_as_zkcli_writes_it(shell, capfd):
     ],
 )
 def test_words_are_split_as_in_zkcli(line, words):
-    assert split(line) == words
-    assert split(" ".join(map(quoted, words))) == words
+    assert split(line) == (words, "")
+    assert split(" ".join(map(quoted, words))) == (words, "")
 
 
 def test_options_stand_anywhere_and_together_but_not_behind_two_dashes():
@@ -322,24 +327,19 @@ async def test_paths_that_no_transaction_holds_together_are_deleted(shell, fake,
 
 async def completed(shell, line):
     """What Tab offers at the end of a line, each put into its place."""
-    fragment = prompt.Fragment.of(line)
-    if fragment is None:
-        return []
-    names = await live_tree(shell).fetch(fragment.text.rpartition("/")[0] or "/")
-    completer = prompt.ShellCompleter(shell.commands, lambda _parent: names)
-    words = [word for word, _shown in completer.choices(fragment)]
-    return [line[: len(line) - fragment.length] + fragment.replaced_by(word) for word in words]
+    offered = prompt.ShellCompleter(shell).get_completions(Document(line), CompleteEvent())
+    found = await trio.to_thread.run_sync(list, offered)
+    return [line[: len(line) + each.start_position] + each.text for each in found]
 
 
-def live_tree(shell):
-    return prompt.LiveTree(shell.connection, trio.lowlevel.current_trio_token())
-
-
-async def test_commands_options_and_paths_of_the_live_tree_are_completed(shell):
+async def test_commands_options_and_paths_of_the_live_tree_are_completed(shell, autojump_clock):
     zk = await shell.zk()
     for path in ("/app", "/app/one", "/app/other", "/app/two words"):
         await zk.create(path)
+    autojump_clock.autojump_threshold = math.inf  # no time passes while the thread runs
     assert await completed(shell, "getE") == ["getEphemerals"]
+    assert await completed(shell, "GETE") == ["getEphemerals"]
+    assert len(await completed(shell, "")) == len(await completed(shell, "help ")) == len(COMMANDS)
     assert await completed(shell, "help redo") == ["help redo"]
     options = [*"sectp", "-json", "-dry-run"]
     assert await completed(shell, "create -") == [f"create -{each}" for each in options]
@@ -361,7 +361,7 @@ async def test_completion_does_not_wait_for_servers_that_are_silent(shell, fake)
     for connection in fake.connections:
         connection.scope.cancel()
     before = trio.current_time()
-    assert await live_tree(shell).fetch("/") == []
+    assert await prompt.ShellCompleter(shell).children("/") == []
     assert trio.current_time() - before < 2
 
 
@@ -386,7 +386,6 @@ def test_a_user_without_a_home_has_a_prompt_without_old_lines(monkeypatch):
     monkeypatch.delenv("HOME", raising=False)
     monkeypatch.delenv("XDG_STATE_HOME", raising=False)
     monkeypatch.setattr(pwd, "getpwuid", nobody)
-    assert prompt.default_history() is None
     assert isinstance(prompt.open_history(None), InMemoryHistory)
 
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 import trio
 
-from coord.cli.hold import Holding, Wanted
+from coord.cli.hold import Holding
 from coord.client import connect
 from tests.client.waiting import without_aliases
 from tests.ensemble.held import lose, verify
@@ -23,8 +23,9 @@ STILL_S_MAX = 0.5
 
 def holding(hosts, path, *command, elect=False, wait=False):
     """What `coord lock` or `coord elect` makes of these arguments."""
-    kind = ("lead", "COORD_TERM") if elect else ("lock", "COORD_LOCK")
-    return Holding(Wanted(*kind, hosts, path, command, "me", "coord", wait, None))
+    options = {"data": "me", "layout": "coord", "wait": wait, "session_timeout": None}
+    what = "lead" if elect else "lock"
+    return Holding(hosts=hosts, path=path, command=command, what=what, **options)
 
 
 def status_of(hosts, path, script, **options):

@@ -10,7 +10,8 @@ from tests.ensemble.processes import wait_for
 
 
 def watching(hosts, path, *command, as_json=False, once=False):
-    return Watching(hosts, path, command, as_json=as_json, once=once, fail=not once)
+    flags = {"as_json": as_json, "once": once, "fail": not once}
+    return Watching(hosts=hosts, path=path, command=command, **flags)
 
 
 async def wait_until_noted(notes, line):

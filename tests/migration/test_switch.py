@@ -131,8 +131,8 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, 
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with listener:
         old = ClientConfig(f"127.0.0.1:{listener.socket.getsockname()[1]}")
-        migration = FailingMigration(old, old, Address("127.0.0.1", port), lambda *_: None)
-        nursery.start_soon(migration.run)
+        migration = FailingMigration(old, old, lambda *_: None)
+        nursery.start_soon(migration.run, Address("127.0.0.1", port))
         assert "QuotaExceeded" in await lines.receive()
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == most, "each client takes two"
         async with await trio.open_tcp_stream("127.0.0.1", port) as program:

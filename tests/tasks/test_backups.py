@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from coord import jute
 from coord.cli import following
 from coord.cli.backup import backup
-from coord.cli.following import Following, FollowOptions
+from coord.cli.following import Following
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogEntry, LogPosition
 from coord.operations import ensemble
@@ -242,9 +242,7 @@ async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_pa
     guarded.run("auth digest super:test")
     archive = ArchiveWriter(tmp_path / "kept")
     with trio.move_on_after(100):
-        await Following(
-            NearClient(guarded), archive, FollowOptions(every_s=60, keep=7, hook=None)
-        ).run()
+        await Following(NearClient(guarded), archive, every_s=60, keep=7, hook=None).run()
     archive.close()
     assert len(backups_in(archive.folder)) == 2
 
@@ -272,9 +270,7 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
             return await super().read(kind, request)
 
     with trio.move_on_after(10):
-        await Following(
-            SlowClient(guarded), archive, FollowOptions(every_s=60, keep=3, hook=None)
-        ).run()
+        await Following(SlowClient(guarded), archive, every_s=60, keep=3, hook=None).run()
     archive.close()
     first, *between, last = (backup.number for backup in backups_in(archive.folder))
     assert (last - first, len(between)) == (8, ensembles - 1)
@@ -291,8 +287,8 @@ class Mending:
     async def following(self):
         with closing(ArchiveWriter(self.folder)) as archive:
             async with trio.open_nursery() as nursery:
-                habits = FollowOptions(every_s=1e9, keep=7, hook=None)
-                nursery.start_soon(Following(FlushingClient(self.replica), archive, habits).run)
+                following = Following(FlushingClient(self.replica), archive, 1e9, 7, None)
+                nursery.start_soon(following.run)
                 await self.until(lambda: archive.newest)
                 yield archive
                 nursery.cancel_scope.cancel()
@@ -405,7 +401,7 @@ async def test_an_older_follower_tells_of_none_and_is_answered(guarded):
 
 async def test_a_follower_keeps_nothing_of_a_repair(mending):
     with closing(ArchiveWriter(mending.folder)) as archive:
-        follower = Following(FlushingClient(mending.replica), archive, FollowOptions(1e9, 7, None))
+        follower = Following(FlushingClient(mending.replica), archive, 1e9, 7, None)
 
         async def damage_and_repair(follower):
             async with trio.open_nursery() as nursery:
@@ -427,10 +423,10 @@ async def test_a_hook_that_fails_runs_again_without_new_writes(mending, monkeypa
     monkeypatch.setattr(following, "HOOK_EVERY_S", 0.01)
     runs = tmp_path / "runs"
     runs.touch()
-    options = FollowOptions(1e9, 7, hook=f"printf x >> '{runs}'; exit 1")
+    options = {"every_s": 1e9, "keep": 7, "hook": f"printf x >> '{runs}'; exit 1"}
     with closing(ArchiveWriter(mending.folder)) as archive:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Following(FlushingClient(mending.replica), archive, options).run)
+            nursery.start_soon(Following(FlushingClient(mending.replica), archive, **options).run)
             await mending.until(lambda: runs.stat().st_size >= 5)
             nursery.cancel_scope.cancel()
 

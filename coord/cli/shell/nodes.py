@@ -3,11 +3,11 @@
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, TypeVar
 
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
-from coord.cli.shell.syntax import Arguments, UsageError, command, whole
+from coord.cli.shell.syntax import Arguments, UsageError, command
 from coord.cli.znode import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, Id, NodeExists, NoNode, Permission
 from coord.client.typed import from_json
@@ -17,6 +17,8 @@ from coord.duration import seconds_of
 
 BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""
+
+Found = TypeVar("Found")
 
 
 @command(
@@ -65,6 +67,12 @@ def _checked(data: bytes, given: Arguments) -> bytes:
     return data
 
 
+def _existing(found: Found | None, path: str) -> Found:
+    if found is None:
+        raise NoNode(path)
+    return found
+
+
 def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes) -> None:
     lines = difference(before, after)
     shell.output.show({"path": path, "dry_run": True, "difference": lines}, lines)
@@ -73,11 +81,9 @@ def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes
 @command("get [-s] [-w] [-b|-x] PATH", "s w b x")
 async def get(shell: Shell, given: Arguments) -> None:
     """Show the data: -b as base64, -x as a hex dump, -s with the Stat; -w awaits a change."""
-    path = given.words[0]
-    zk = await shell.zk()
-    found = await (shell.watches.read(zk, path) if "w" in given.flags else zk.get(path))
-    if found is None:
-        raise NoNode(path)
+    path, zk = given.path, await shell.zk()
+    reading = shell.watches.read(zk, path) if "w" in given.flags else zk.get(path)
+    found = _existing(await reading, path)
     text: list[str | bytes] = [found.data]
     if "b" in given.flags:
         text = [b64encode(found.data)]
@@ -102,9 +108,7 @@ def dump(data: bytes) -> Iterator[str]:
 async def set_data(shell: Shell, given: Arguments) -> None:
     """Replace the data, if at VERSION. With -b, DATA is base64; with --json it must be JSON."""
     path, data = given.words[:2]
-    version = given.number("-if-version", given.number("v", -1))
-    if len(given.words) > 2:
-        version = whole(given.words[2])
+    version = given.version(place=2)
     content = data.encode()
     if "b" in given.flags:
         try:
@@ -124,106 +128,82 @@ async def set_data(shell: Shell, given: Arguments) -> None:
 @command("stat [-w] PATH", "w")
 async def stat(shell: Shell, given: Arguments) -> None:
     """Show the Stat; -w awaits a change, or the znode's creation."""
-    path = given.words[0]
-    zk = await shell.zk()
+    path, zk = given.path, await shell.zk()
     if "w" in given.flags:
-        state = await shell.watches.read(zk, path, or_creation=True)
-        found = None if state is None else state.stat
+        found = _existing(await shell.watches.read(zk, path, or_creation=True), path).stat
     else:
-        found = await zk.exists(path)
-    if found is None:
-        raise NoNode(path)
+        found = _existing(await zk.exists(path), path)
     shell.output.show({"path": path, "stat": stat_record(found)}, stat_text(found))
 
 
 @command("ls [-s] [-w] [-R] [PATH]", "s w R", words=(0, 1))
 async def ls(shell: Shell, given: Arguments) -> None:
     """List the children, with -R all descendants; -s adds the Stat, -w awaits a change."""
-    path = given.words[0] if given.words else "/"
-    zk = await shell.zk()
+    path, zk, output = given.path, await shell.zk(), shell.output
     if "R" in given.flags:
-        await _list_all(shell, path)
+        if output.as_json:  # one list at the end; text is printed as it arrives
+            output.show(await walks.all_paths(zk, path, output.bar), [])
+        else:
+            await walks.walk(zk, path, output.bar, lambda paths: output.show(None, paths))
         return
     if "w" in given.flags:
-        names = await shell.watches.read_children(zk, path)
+        names = _existing(await shell.watches.read_children(zk, path), path)
     else:
         names = sorted(await zk.get_children(path))
-    if names is None:
-        raise NoNode(path)
-    if "s" not in given.flags:
-        shell.output.show(names, names)
-        return
-    found = await zk.exists(path)
-    if found is None:
-        raise NoNode(path)
-    shell.output.show_with_stat({"path": path, "children": names}, names, found, given)
-
-
-async def _list_all(shell: Shell, root: str) -> None:
-    """Print paths as they arrive. As JSON they are one list, printed at the end."""
-    zk, output = await shell.zk(), shell.output
-    if output.as_json:
-        output.show(await walks.all_paths(zk, root, output.bar), [])
+    if "s" in given.flags:
+        found = _existing(await zk.exists(path), path)
+        output.show_with_stat({"path": path, "children": names}, names, found, given)
     else:
-        await walks.walk(zk, root, output.bar, lambda paths: output.show(None, paths))
+        output.show(names, names)
 
 
 @command("delete [-v VERSION] [-r] PATH [VERSION]", "v: r", words=(1, 2))
 async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r its descendants too."""
-    version = given.number("v", -1)
-    if len(given.words) > 1:
-        version = whole(given.words[1])
-    zk = await shell.zk()
+    version, zk = given.version(place=1), await shell.zk()
     if "r" in given.flags:
-        await walks.delete_recursively(zk, given.words[0], version, shell.output.bar)
+        await walks.delete_recursively(zk, given.path, version, shell.output.bar)
     else:
-        await zk.delete(given.words[0], version)
-    shell.output.show({"deleted": given.words[0]}, [])
+        await zk.delete(given.path, version)
+    shell.output.show({"deleted": given.path}, [])
 
 
 @command("deleteall PATH [-b BATCH]", "b:")
 async def delete_all(shell: Shell, given: Arguments) -> None:
     """Delete a znode and its descendants, BATCH per transaction."""
-    root = given.words[0]
-    batch = given.number("b", BATCH)
-    if batch < 1:
+    if (batch := given.number("b", BATCH)) < 1:
         raise UsageError("a batch holds at least one znode")
-    zk = await shell.zk()
-    await walks.delete_all(zk, root, batch, shell.output.bar)
-    shell.output.show({"deleted": root}, [])
+    await walks.delete_all(await shell.zk(), given.path, batch, shell.output.bar)
+    shell.output.show({"deleted": given.path}, [])
 
 
 @command("getAllChildrenNumber PATH")
 async def get_all_children_number(shell: Shell, given: Arguments) -> None:
     """Count the descendants of PATH."""
-    count = await (await shell.zk()).get_all_children_number(given.words[0])
+    count = await (await shell.zk()).get_all_children_number(given.path)
     shell.output.show(count, [str(count)])
 
 
 @command("getEphemerals [PATH]", words=(0, 1))
 async def get_ephemerals(shell: Shell, given: Arguments) -> None:
     """List the ephemeral znodes of this session."""
-    prefix = given.words[0] if given.words else "/"
-    paths = await (await shell.zk()).get_ephemerals(prefix)
+    paths = await (await shell.zk()).get_ephemerals(given.path)
     shell.output.show(paths, paths)
 
 
 @command("sync [PATH]", words=(0, 1))
 async def sync(shell: Shell, given: Arguments) -> None:
     """Wait until the server has applied all earlier writes."""
-    path = await (await shell.zk()).sync(given.words[0] if given.words else "/")
+    path = await (await shell.zk()).sync(given.path)
     shell.output.show({"synced": path}, ["Sync is OK"])
 
 
 @command("watch PATH")
 async def watch(shell: Shell, given: Arguments) -> None:
     """Show the data now and after each change."""
-    path = given.words[0]
-    zk = await shell.zk()
-    async for state in zk.watch(path):
+    async for state in (await shell.zk()).watch(given.path):
         text = b"(no such znode)" if state is None else state.data
-        shell.output.show(record(path, state), [text])
+        shell.output.show(record(given.path, state), [text])
 
 
 LETTERS: Final = {
@@ -244,9 +224,7 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
         found = _ENTRY.match(text, end)
         if found is None or not found[3] or set(found[3]) - set(LETTERS):
             raise UsageError(f"an ACL is written scheme:id:cdrwa,…, not {text!r}")
-        permissions = Permission(0)
-        for letter in found[3]:
-            permissions |= LETTERS[letter]
+        permissions = Permission(sum(bit for letter, bit in LETTERS.items() if letter in found[3]))
         entries.append(Acl(permissions, Id(found[1], found[2])))
         end = found.end()
     return tuple(entries)
@@ -255,7 +233,7 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
 @command("getAcl [-s] PATH", "s")
 async def get_acl(shell: Shell, given: Arguments) -> None:
     """Show the ACL; -s adds the Stat."""
-    path = given.words[0]
+    path = given.path
     acl, stat = await (await shell.zk()).get_acls(path)
     rows = [(each.id.scheme or "", each.id.id or "", _letters(each)) for each in acl]
     records = [dict(zip(("scheme", "id", "permissions"), row, strict=True)) for row in rows]

@@ -6,12 +6,12 @@ a path, the thread asks Trio to ask the servers. Events are printed above the pr
 
 import os
 import signal
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-import attrs
 import trio
 from prompt_toolkit import PromptSession
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
@@ -23,8 +23,8 @@ from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.patch_stdout import StdoutProxy
 
 from coord import unix
-from coord.cli.shell.shell import Shell, ShellSession
-from coord.cli.shell.syntax import ShellCommand, quoted, split_open
+from coord.cli.shell.shell import Shell
+from coord.cli.shell.syntax import quoted, split
 from coord.client import State, ZooKeeperError
 from coord.client.errors import ClientClosed
 
@@ -38,107 +38,58 @@ STATE_COLOURS: Final = {
     State.EXPIRED: "ansired",
     State.CLOSED: "ansired",
 }
-
-
 COMPLETED_WITHIN_S: Final = 1.0
 CHILDREN_MAX: Final = 10_000
 """Paths under a parent with more children are not completed: the list would be of no use."""
 
 
-@attrs.frozen
-class Fragment:
-    """The word that the user is typing."""
+class ShellCompleter(Completer):
+    """Completes commands, options and paths. prompt_toolkit calls it in a thread."""
 
-    before: tuple[str, ...]
-    text: str
-    quote: str
-    """Its opening quote, or ""."""
+    def __init__(self, shell: Shell) -> None:
+        self._shell = shell
+        self._token = trio.lowlevel.current_trio_token()
 
-    @classmethod
-    def of(cls, line: str) -> "Fragment | None":
-        """Return the last word of a line, or None if a quote has just closed it."""
-        words, quote = split_open(line)
-        if quote:
-            return cls(tuple(words[:-1]), words[-1], quote)
-        if not line or line[-1].isspace():
-            return cls(tuple(words), "", "")
-        if not line.endswith(words[-1]):
-            return None
-        return cls(tuple(words[:-1]), words[-1], "")
+    def get_completions(self, document: Document, _event: CompleteEvent) -> Iterable[Completion]:
+        """Yield the completions of the word before the cursor."""
+        line = document.text_before_cursor
+        words, quote = split(line)
+        if not quote and (not line or line[-1].isspace()):
+            words.append("")
+        *before, begun = words
+        if not line.endswith(begun):
+            return  # a quote has just closed the word
+        for word, label in self._choices(before, begun):
+            text = quote + word if quote else quoted(word)
+            yield Completion(text, start_position=-len(quote + begun), display=label)
 
-    def replaced_by(self, word: str) -> str:
-        """Return the text that replaces the fragment."""
-        return self.quote + word if self.quote else quoted(word)
+    def _choices(self, before: list[str], begun: str) -> Iterable[tuple[str, str]]:
+        """Yield each completion with its label."""
+        commands = self._shell.commands
+        if before in ([], ["help"]):
+            for name in sorted(commands, key=str.lower):
+                if name.lower().startswith(begun.lower()):
+                    yield name, name
+        elif begun.startswith("-") and before[0] in commands:
+            for option in commands[before[0]].options.split():
+                if f"-{option}".startswith(begun):
+                    yield f"-{option.removesuffix(':')}", f"-{option.removesuffix(':')}"
+        elif begun.startswith("/"):
+            parent, _slash, start = begun.rpartition("/")
+            with suppress(trio.RunFinishedError, trio.Cancelled):  # the shell is ending
+                names = trio.from_thread.run(self.children, parent or "/", trio_token=self._token)
+                yield from ((f"{parent}/{name}", name) for name in names if name.startswith(start))
 
-    @property
-    def length(self) -> int:
-        """The number of characters to replace."""
-        return len(self.text) + len(self.quote)
-
-
-class LiveTree:
-    """Lists children for prompt_toolkit's thread."""
-
-    def __init__(self, connection: ShellSession, token: trio.lowlevel.TrioToken) -> None:
-        self._connection = connection
-        self._token = token
-
-    def children(self, parent: str) -> list[str]:
-        """Call `fetch` from another thread."""
-        try:
-            return trio.from_thread.run(self.fetch, parent, trio_token=self._token)
-        except (trio.RunFinishedError, trio.Cancelled):
-            return []  # the shell is ending
-
-    async def fetch(self, parent: str) -> list[str]:
+    async def children(self, parent: str) -> list[str]:
         """Return the children's names, or none if that takes too long or there are too many."""
-        zk = self._connection.client_nowait
-        if zk is None:
+        if (zk := self._shell.connection.client_nowait) is None:
             return []
-        with (
-            trio.move_on_after(COMPLETED_WITHIN_S),
-            suppress(ZooKeeperError, ClientClosed, ValueError),
-        ):
+        failures = suppress(ZooKeeperError, ClientClosed, ValueError)
+        with trio.move_on_after(COMPLETED_WITHIN_S), failures:
             stat = await zk.exists(parent)
             if stat is not None and stat.num_children <= CHILDREN_MAX:
                 return sorted(await zk.get_children(parent))
         return []
-
-
-class ShellCompleter(Completer):
-    """Completes commands, options and paths."""
-
-    def __init__(
-        self, commands: Mapping[str, ShellCommand], children: Callable[[str], Sequence[str]]
-    ) -> None:
-        self._commands = commands
-        self._children = children
-
-    def get_completions(self, document: Document, _event: CompleteEvent) -> Iterable[Completion]:
-        """Yield the completions at the cursor."""
-        fragment = Fragment.of(document.text_before_cursor)
-        if fragment is None:
-            return
-        for word, shown in self.choices(fragment):
-            yield Completion(
-                fragment.replaced_by(word), start_position=-fragment.length, display=shown
-            )
-
-    def choices(self, fragment: Fragment) -> Iterable[tuple[str, str]]:
-        """Yield each completion with its label."""
-        if not fragment.before or fragment.before == ("help",):
-            for name in sorted(self._commands, key=str.lower):
-                if name.lower().startswith(fragment.text.lower()):
-                    yield name, name
-        elif fragment.text.startswith("-") and fragment.before[0] in self._commands:
-            for option in self._commands[fragment.before[0]].options.split():
-                if f"-{option}".startswith(fragment.text):
-                    yield f"-{option.removesuffix(':')}", f"-{option.removesuffix(':')}"
-        elif fragment.text.startswith("/"):
-            parent, _slash, start = fragment.text.rpartition("/")
-            for name in self._children(parent or "/"):
-                if name.startswith(start):
-                    yield f"{parent}/{name}", name
 
 
 class ShellHistory(FileHistory):
@@ -146,7 +97,7 @@ class ShellHistory(FileHistory):
 
     def store_string(self, string: str) -> None:
         """Save a line."""
-        words, _quote = split_open(string)
+        words, _quote = split(string)
         if not words or not words[0].startswith(SECRET):
             super().store_string(string)
 
@@ -171,24 +122,16 @@ class CommandLexer(Lexer):
 
 
 def open_history(path: Path | None) -> History:
-    """Open the history file. If that fails, keep the history in memory."""
-    if path is None:
-        return InMemoryHistory()
+    """Open this history file, or the default one. If that fails, keep the history in memory."""
     try:
+        if path is None:
+            state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+            path = Path(state) / "coord" / "shell_history"
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
-    except OSError:
+    except (OSError, RuntimeError):  # RuntimeError: the user has no home
         return InMemoryHistory()
     return ShellHistory(str(path))
-
-
-def default_history() -> Path | None:
-    """Return the default history file, or None for a user without a home."""
-    try:
-        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    except RuntimeError:
-        return None
-    return Path(state) / "coord" / "shell_history"
 
 
 class Prompt:
@@ -197,10 +140,9 @@ class Prompt:
     def __init__(self, shell: Shell, history: Path | None) -> None:
         self._shell = shell
         self._command = trio.CancelScope()
-        tree = LiveTree(shell.connection, trio.lowlevel.current_trio_token())
         self._session: PromptSession[str] = PromptSession(
             history=open_history(history),
-            completer=ShellCompleter(shell.commands, tree.children),
+            completer=ShellCompleter(shell),
             complete_in_thread=True,
             complete_while_typing=False,  # each completion asks the servers
             lexer=CommandLexer(shell),
@@ -209,9 +151,7 @@ class Prompt:
 
     async def run(self) -> None:
         """Run until `quit`, the end of the input, SIGTERM or SIGHUP."""
-        aside = StdoutProxy(raw=True)
-        self._shell.output.aside = aside
-        self._shell.tells_states = True
+        aside = self._shell.output.aside = StdoutProxy(raw=True)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._take_signals)
@@ -224,16 +164,14 @@ class Prompt:
             await trio.to_thread.run_sync(aside.close)
 
     async def _ask_and_carry_out(self) -> None:
+        ask = partial(self._session.prompt, self._message, handle_sigint=False)
         try:
-            line = await trio.to_thread.run_sync(self._ask)
+            line = await trio.to_thread.run_sync(ask)
         except EOFError:
             self._shell.has_quit = True
             return
         with trio.CancelScope() as self._command:
             await self._shell.run_line(line)
-
-    def _ask(self) -> str:
-        return self._session.prompt(self._message, handle_sigint=False)
 
     def _message(self) -> StyleAndTextTuples:
         state = self._shell.connection.present

@@ -41,9 +41,8 @@ async def set_quota(shell: Shell, given: Arguments) -> None:
     if len(given.values) != 1:
         raise UsageError("write: setquota -n|-b|-N|-B VALUE PATH")
     ((option, text),) = given.values.items()
-    path = given.words[0]
     limit = {FIELDS[option]: whole(text, "a limit")}
-    zk = await shell.zk()
+    path, zk = given.path, await shell.zk()
     if path == ROOT or path.startswith(f"{ROOT}/") or path == "/":
         raise UsageError(f"{path} cannot have a quota")
     if await zk.exists(path) is None:
@@ -64,8 +63,7 @@ async def set_quota(shell: Shell, given: Arguments) -> None:
 @command("listquota PATH")
 async def list_quota(shell: Shell, given: Arguments) -> None:
     """Show a quota's limits and usage."""
-    path = given.words[0]
-    zk = await shell.zk()
+    path, zk = given.path, await shell.zk()
     if await zk.exists(path) is None:
         raise NoNode(path)
     try:
@@ -81,8 +79,7 @@ async def list_quota(shell: Shell, given: Arguments) -> None:
 @command("delquota [-n|-b|-N|-B] PATH", "n b N B")
 async def delete_quota(shell: Shell, given: Arguments) -> None:
     """Remove one limit, or the whole quota."""
-    path = given.words[0]
-    zk = await shell.zk()
+    path, zk = given.path, await shell.zk()
     name = f"{ROOT}{path}/{LIMITS}"
     if await zk.exists(name) is None:
         raise UsageError(f"quota for {path} does not exist")

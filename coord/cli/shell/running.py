@@ -3,7 +3,7 @@
 import os
 import sys
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NoReturn
@@ -44,9 +44,9 @@ async def _run(hosts: str, output: Output, history: Path | None, command: Sequen
             if opened.status == DONE:
                 await opened.watches.wait_until_none()
         elif sys.stdin.isatty() and sys.stdout.isatty():
-            from coord.cli.shell.prompt import Prompt, default_history
+            from coord.cli.shell.prompt import Prompt
 
-            await Prompt(opened, history or default_history()).run()
+            await Prompt(opened, history).run()
         else:
             await run_script(opened, sys.stdin.buffer)
         await opened.connection.close()
@@ -64,14 +64,12 @@ async def run_script(opened: Shell, script: BinaryIO) -> None:
             script.seek(begin)
         lines = lines_of(script)
         while not opened.has_quit:
-            line = next(lines, None) if is_file else await _awaited(lines)
+            if is_file:
+                line = next(lines, None)
+            else:  # a pipe or a keyboard may block
+                line = await trio.to_thread.run_sync(next, lines, None, abandon_on_cancel=True)
             if line is None:
                 return
             await opened.run_line(line)
     except UnknownEncoding as error:
         opened.refuse(f"the script: {error}")
-
-
-async def _awaited(lines: Iterator[str]) -> str | None:
-    """Read from a pipe or a keyboard without blocking Trio."""
-    return await trio.to_thread.run_sync(next, lines, None, abandon_on_cancel=True)

@@ -7,7 +7,7 @@ import attrs
 
 from coord import __version__
 from coord.cli.shell.shell import Shell
-from coord.cli.shell.syntax import Arguments, UsageError, command, split_open, whole
+from coord.cli.shell.syntax import Arguments, UsageError, command, split, whole
 from coord.cli.shell.watches import KINDS
 from coord.cli.znode import data_record
 from coord.client import NoWatcher
@@ -27,13 +27,13 @@ async def show_help(shell: Shell, given: Arguments) -> None:
     names = given.words or tuple(sorted(shell.commands, key=str.lower))
     if names[0] not in shell.commands:
         raise UsageError(f"unknown command {names[0]!r}")
-    rows = [(name, shell.commands[name]) for name in names]
-    width = 0 if given.words else max(len(row.usage) for _name, row in rows if len(row.usage) < 50)
+    rows = {name: shell.commands[name] for name in names}
+    width = 0 if given.words else max(len(r.usage) for r in rows.values() if len(r.usage) < 50)
     lines = []
-    for _name, row in rows:
+    for row in rows.values():
         gap = f"\n{'':{width}}" if 0 < width < len(row.usage) else ""
         lines.append(f"{row.usage:{width}}{gap}  {row.help}")
-    value = {name: {"usage": row.usage, "help": row.help} for name, row in rows}
+    value = {name: {"usage": row.usage, "help": row.help} for name, row in rows.items()}
     shell.output.show(value, lines)
 
 
@@ -80,7 +80,7 @@ async def redo(shell: Shell, given: Arguments) -> None:
     if not 0 <= number < len(shell.history) - 1:
         raise UsageError(f"there is no line {number}")
     line = shell.history[number]
-    if split_open(line)[0][0] == "redo":  # a failed one, which might now repeat itself forever
+    if split(line)[0][0] == "redo":  # a failed one, which might now repeat itself forever
         raise UsageError(f"line {number} is a redo itself")
     shell.history.pop()  # as in zkCli.sh, the history gets the repeated line instead of `redo`
     await shell.run_line(line)
@@ -92,18 +92,17 @@ async def add_watch(shell: Shell, given: Arguments) -> None:
     mode = given.values.get("m", "PERSISTENT_RECURSIVE")
     if mode not in MODES:
         raise UsageError(f"a mode is {' or '.join(MODES)}, not {mode!r}")
-    await shell.watches.add(await shell.zk(), given.words[0], recursive=MODES[mode])
-    shell.output.show({"watched": given.words[0], "mode": mode}, [])
+    await shell.watches.add(await shell.zk(), given.path, recursive=MODES[mode])
+    shell.output.show({"watched": given.path, "mode": mode}, [])
 
 
 @command("removewatches PATH [-c|-d|-p|-r|-a] [-l]", "c d p r a l")
 async def remove_watches(shell: Shell, given: Arguments) -> None:
     """Remove watches: -c on children, -d on data, -p persistent, -r recursive, -a all."""
-    path = given.words[0]
     asked = [kind for kind in KINDS if kind[0] in given.flags]
-    if not shell.watches.remove(path, asked[:1] or KINDS):
-        raise NoWatcher(path)
-    shell.output.show({"removed": path}, [])
+    if not shell.watches.remove(given.path, asked[:1] or KINDS):
+        raise NoWatcher(given.path)
+    shell.output.show({"removed": given.path}, [])
 
 
 @command("printwatches [on|off]", words=(0, 1))
@@ -145,7 +144,8 @@ async def reconfig(shell: Shell, given: Arguments) -> None:
         raise UsageError("name the change with -add, -remove, -members or -file")
     members = values.get("members")
     if "file" in values:
-        members = _members_of(Path(values["file"]))
+        written = map(str.strip, read_text(Path(values["file"])).splitlines())
+        members = ",".join(line for line in written if line.startswith("server."))
     found = await (await shell.zk()).reconfig(
         joining=values.get("add"),
         leaving=values.get("remove"),
@@ -154,11 +154,6 @@ async def reconfig(shell: Shell, given: Arguments) -> None:
     )
     lines = ["Committed new configuration:", found.data.decode()]
     shell.output.show_with_stat(data_record(found.data), lines, found.stat, given)
-
-
-def _members_of(path: Path) -> str:
-    lines = (line.strip() for line in read_text(path).splitlines())
-    return ",".join(line for line in lines if line.startswith("server."))
 
 
 @command("version", words=(0, 0))

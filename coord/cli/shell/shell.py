@@ -1,7 +1,6 @@
 """The shell's state (session, watches, history), and how it runs a command."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
 from typing import Final
 
 import trio
@@ -18,44 +17,30 @@ from coord.client.servers import await_names
 DONE: Final = 0
 
 
-Connect = Callable[[str, Instrument], AbstractAsyncContextManager[Client]]
-
-
 class NotConnected(Exception):  # noqa: N818  (named after what it is)
     """The user has closed the session."""
-
-
-def connect_by_settings(hosts: str, instrument: Instrument) -> AbstractAsyncContextManager[Client]:
-    """Open a session with the settings from the environment."""
-    return connect(client_config(hosts), instruments=[instrument])
 
 
 class ShellSession(Instrument):
     """The shell's session, which a background task keeps open."""
 
-    def __init__(
-        self, nursery: trio.Nursery, connect: Connect, on_state: Callable[[State], None]
-    ) -> None:
+    def __init__(self, nursery: trio.Nursery, on_state: Callable[[State], None]) -> None:
         self.hosts = ""
         self.present = State.CLOSED
-        self._nursery = nursery
-        self._connect = connect
-        self._on_state = on_state
         self.client_nowait: Client | None = None
+        self._nursery = nursery
+        self._on_state = on_state
         self._failure: Exception | None = None
-        self._decided = trio.Event()
+        self._scope, self._decided, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+        """`_decided` is set once the session is open or has failed to open."""
         self._decided.set()
-        self._scope = trio.CancelScope()
-        self._ended = trio.Event()
         self._ended.set()
 
     async def open(self, hosts: str) -> None:
         """Close the current session, and start connecting in the background."""
         await self.close()
-        self.hosts = hosts
-        self.present = State.AWAY
-        self._decided = trio.Event()
-        self._scope, self._ended = trio.CancelScope(), trio.Event()
+        self.hosts, self.present = hosts, State.AWAY
+        self._scope, self._decided, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
         self._nursery.start_soon(self._keep)
 
     async def close(self) -> None:
@@ -75,7 +60,7 @@ class ShellSession(Instrument):
 
         Raises NotConnected, trio.TooSlowError, or the error that kept the client from connecting.
         """
-        if self._connect is connect_by_settings and not self._decided.is_set():
+        if not self._decided.is_set():
             await await_names(client_config(self.hosts).hosts.addresses)
         with trio.fail_after(CONNECTED_WITHIN_S):
             await self._decided.wait()
@@ -89,7 +74,7 @@ class ShellSession(Instrument):
         try:
             with self._scope:
                 await trio.lowlevel.checkpoint()  # do not connect if already closed
-                async with self._connect(self.hosts, self) as zk:
+                async with connect(client_config(self.hosts), instruments=[self]) as zk:
                     self.client_nowait = zk
                     self.state(State.CONNECTED)
                     self._decided.set()
@@ -111,16 +96,13 @@ class Shell:
         commands: Mapping[str, ShellCommand],
         hosts: str,
         output: Output,
-        connect: Connect = connect_by_settings,
     ) -> None:
         self.commands = commands
         self.hosts = hosts
         """The servers from the command line."""
         self.output = output
-        self.connection = ShellSession(nursery, connect, self._tell_state)
+        self.connection = ShellSession(nursery, self._tell_state)
         self.watches = Watches(nursery, output)
-        self.tells_states = False
-        """Whether to print when the connection is lost or made; True at a prompt."""
         self.history: list[str] = []
         self.has_quit = False
         self.status = DONE
@@ -135,10 +117,9 @@ class Shell:
         if not line.strip() or line.lstrip().startswith("#"):
             return
         self.history.append(line.strip())
-        try:
-            words = split(line)
-        except UsageError as error:
-            self.refuse(str(error))
+        words, open_quote = split(line)
+        if open_quote:
+            self.refuse(f"a quote is not closed: {open_quote}{words[-1]}")
         else:
             await self.run(words)
 
@@ -151,7 +132,11 @@ class Shell:
         name = words[0]
         before, self.status = self.status, DONE
         try:
-            await self._carry_out(name, words[1:])
+            if name not in self.commands:
+                known = ", ".join(sorted(self.commands))
+                self.refuse(f"unknown command {name!r}; known are {known}")
+                return
+            await self.commands[name].action(self, self.commands[name].read(words[1:]))
             if self.has_quit:
                 self.status = before
         except* UsageError as group:
@@ -162,24 +147,17 @@ class Shell:
             sentence = f"{name}: {kind}: {' '.join(words[1:])}"
             self._fail(REFUSED, kind, with_reasons(sentence, error))
         except* (NotConnected, ClientClosed):
-            self._fail(
-                REFUSED, "NotConnected", f"{name}: there is no session; open one with `connect`"
-            )
+            sentence = f"{name}: there is no session; open one with `connect`"
+            self._fail(REFUSED, "NotConnected", sentence)
         except* trio.TooSlowError:
             hosts = self.connection.hosts
             self._fail(UNAVAILABLE, "ConnectionLoss", f"no server of {shown(hosts)} answers")
         except* (ValueError, OSError) as group:
             self._fail(WRONG, "ValueError", str(_first(group)))
 
-    async def _carry_out(self, name: str, words: Sequence[str]) -> None:
-        row = self.commands.get(name)
-        if row is None:
-            known = ", ".join(sorted(self.commands))
-            raise UsageError(f"unknown command {name!r}; known are {known}")
-        await row.action(self, row.read(words))
-
     def _tell_state(self, state: State) -> None:
-        if self.tells_states and state is not State.CLOSED:
+        """At a prompt, say when the connection is lost or made."""
+        if self.output.aside is not None and state is not State.CLOSED:
             self.output.event(state.name.title().replace("_", ""), self.connection.hosts)
 
     def _fail(self, status: int, name: str, sentence: str) -> None:

@@ -21,9 +21,19 @@ class Arguments:
     flags: frozenset[str]
     values: dict[str, str]
 
+    @property
+    def path(self) -> str:
+        """The first word; the root if there is none."""
+        return self.words[0] if self.words else "/"
+
     def number(self, option: str, default: int) -> int:
         """Return an option's value as an integer. Raises UsageError."""
         return whole(self.values[option]) if option in self.values else default
+
+    def version(self, place: int) -> int:
+        """Return the word at this place, or else the version in an option, or else -1."""
+        version = self.number("-if-version", self.number("v", -1))
+        return whole(self.words[place]) if len(self.words) > place else version
 
 
 @frozen
@@ -81,19 +91,12 @@ def command(
     return lambda action: ShellCommand(usage, action.__doc__ or "", action, options, words)
 
 
-def split(line: str) -> list[str]:
-    """Split a line into words. A word that begins with a quote ends at the next such quote.
+def split(line: str) -> tuple[list[str], str]:
+    """Return the words of a line, and the quote that is still open at its end, or "".
 
-    Elsewhere a quote is an ordinary character, so JSON needs no escapes.
+    A word that begins with a quote ends at the next such quote. Elsewhere a quote is an ordinary
+    character, so JSON needs no escapes.
     """
-    words, open_quote = split_open(line)
-    if open_quote:
-        raise UsageError(f"a quote is not closed: {open_quote}{words[-1]}")
-    return words
-
-
-def split_open(line: str) -> tuple[list[str], str]:
-    """Split a line that may be incomplete. Also return the open quote, or ""."""
     words: list[str] = []
     rest = line.lstrip()
     while rest:

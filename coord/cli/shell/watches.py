@@ -6,7 +6,7 @@ from typing import Final, Literal
 import trio
 
 from coord.cli.shell.output import Output
-from coord.client import Client, EventType, Resynced, Znode, ZooKeeperError
+from coord.client import Client, Resynced, Znode, ZooKeeperError
 from coord.client.errors import ClientClosed
 from coord.client.watches import ChildrenWatch, Watch
 
@@ -14,11 +14,6 @@ Kind = Literal["data", "children", "persistent", "recursive"]
 
 KINDS: Final[tuple[Kind, ...]] = ("children", "data", "persistent", "recursive")
 """Their first letters are the options of `removewatches`."""
-
-
-def event_name(kind: EventType) -> str:
-    """Return ZooKeeper's name of an event: NodeCreated."""
-    return "".join(part.title() for part in kind.name.split("_"))
 
 
 class Watches:
@@ -29,8 +24,8 @@ class Watches:
         self._nursery = nursery
         self._output = output
         self._scopes: dict[tuple[str, Kind], trio.CancelScope] = {}
-        self._none = trio.Event()
-        self._none.set()
+        self._waiters = trio.lowlevel.ParkingLot()
+        """The tasks in `wait_until_none`, which wake after each removal."""
 
     async def read(self, zk: Client, path: str, *, or_creation: bool = False) -> Znode | None:
         """Read a znode, and watch for its next change. `or_creation` watches a missing one too."""
@@ -64,7 +59,7 @@ class Watches:
                 if isinstance(event, Resynced):
                     self._tell("Resynced", path)
                 else:
-                    self._tell(event_name(event.kind), event.path, zxid=event.zxid)
+                    self._tell(event.kind.name.title().replace("_", ""), event.path, event.zxid)
 
         self._start(path, kind, follow)
 
@@ -73,7 +68,7 @@ class Watches:
         found = [self._scopes.pop((path, kind)) for kind in kinds if (path, kind) in self._scopes]
         for scope in found:
             scope.cancel()
-        self._note()
+        self._waiters.unpark_all()
         return bool(found)
 
     def clear(self) -> None:
@@ -83,12 +78,11 @@ class Watches:
 
     async def wait_until_none(self) -> None:
         """Wait until no watch is left."""
-        await self._none.wait()
+        while self._scopes:
+            await self._waiters.park()
 
     def _start(self, path: str, kind: Kind, follow: Callable[[], Awaitable[None]]) -> None:
-        scope = trio.CancelScope()
-        self._scopes[path, kind] = scope
-        self._note()
+        scope = self._scopes[path, kind] = trio.CancelScope()
 
         async def task() -> None:
             with scope:
@@ -100,34 +94,21 @@ class Watches:
                     name = type(error).__name__
                     self._output.fault(name, f"the watch of {path} ends: {name}")
             if self._scopes.get((path, kind)) is scope:
-                del self._scopes[path, kind]
-                self._note()
+                self.remove(path, [kind])
 
         self._nursery.start_soon(task)
 
-    def _note(self) -> None:
-        if not self._scopes:
-            self._none.set()
-        elif self._none.is_set():  # keep an event that is not set: a task may be waiting for it
-            self._none = trio.Event()
-
     async def _wait_for_data(self, watch: Watch, path: str, before: Znode | None) -> None:
         after = await anext(watch)
-        if after is None:
-            kind = EventType.NODE_DELETED
-        elif before is None:
-            kind = EventType.NODE_CREATED
-        elif before.stat.czxid != after.stat.czxid:
-            kind = EventType.NODE_DELETED  # and created again; the first change counts
+        # If it was deleted and created again, the first change counts.
+        if after is None or (before is not None and before.stat.czxid != after.stat.czxid):
+            self._tell("NodeDeleted", path)
         else:
-            kind = EventType.NODE_DATA_CHANGED
-        self._tell(event_name(kind), path)
+            self._tell("NodeCreated" if before is None else "NodeDataChanged", path)
 
     async def _wait_for_children(self, watch: ChildrenWatch, path: str) -> None:
-        gone = await anext(watch) is None
-        kind = EventType.NODE_DELETED if gone else EventType.NODE_CHILDREN_CHANGED
-        self._tell(event_name(kind), path)
+        self._tell("NodeDeleted" if await anext(watch) is None else "NodeChildrenChanged", path)
 
-    def _tell(self, kind: str, path: str, *, zxid: int = -1) -> None:
+    def _tell(self, kind: str, path: str, zxid: int = -1) -> None:
         if self.are_printed:
             self._output.event(kind, path, **({"zxid": zxid} if zxid >= 0 else {}))
