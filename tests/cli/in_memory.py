@@ -1,0 +1,52 @@
+"""Runs commands in this process, against replicas in memory and on a virtual clock."""
+
+import trio
+import trio.testing
+from click.testing import CliRunner
+
+from coord.client import testing
+
+SUPER = [("digest", "super:secret")]
+
+
+class KitCommands:
+    """Each session of a command gets a new ensemble. Equal preparations make equal ensembles."""
+
+    def __init__(self, monkeypatch, replicas=1, auth=()):
+        self.replicas, self.auth = replicas, auth
+        self.preparations = []
+        """Awaited with a client before each session: one for each, and the last for all others."""
+        self.inspect = None
+        """Awaited with a client after each session; `found` is its last result."""
+        self.found = None
+        for module in ("reconfiguration", "reviewing"):
+            monkeypatch.setattr(f"coord.cli.{module}.run_connected", self._run_connected)
+
+    def run(self, command, words, typed=""):
+        """Return the exit status, and the lines of standard output, then of standard error."""
+        done = CliRunner().invoke(command, words, typed, catch_exceptions=False)
+        lines = (done.stdout + done.stderr).splitlines()
+        return done.exit_code, [line for line in lines if not line.endswith("[y/N] ")]
+
+    def _run_connected(self, _config, work):
+        clock = trio.testing.MockClock(autojump_threshold=0)
+        result, error = trio.run(self._session, work, clock=clock)
+        if error is not None:
+            raise error
+        return result
+
+    async def _session(self, work):
+        async with (
+            testing.ensemble(self.replicas) as self.servers,
+            self.servers.connect(auth=self.auth) as zk,
+        ):
+            if self.preparations:
+                await self.preparations[0](zk)
+                self.preparations = self.preparations[1:] or self.preparations
+            try:
+                outcome = await work(zk), None
+            except Exception as error:  # noqa: BLE001  (the caller raises it)
+                outcome = None, error
+            if self.inspect:
+                self.found = await self.inspect(zk)
+        return outcome

@@ -1,0 +1,118 @@
+"""`coord config` writes only what the user has seen and approved."""
+
+import pytest
+import trio
+
+from coord.cli.config import config
+from coord.client import ConnectionLoss, NoAuth
+from coord.publishing.edits import ChangedMeanwhile, PublishError
+from tests.cli.in_memory import KitCommands
+
+BEFORE = {"kept": b"k", "port": b"1"}
+AFTER = {"kept": b"k", "new": b"n", "port": b"2"}
+
+
+async def prepare(zk):
+    await zk.create("/app")
+    for name, data in BEFORE.items():
+        await zk.create(f"/app/{name}", data)
+
+
+@pytest.fixture
+def kit(monkeypatch, tmp_path):
+    """The folder `app` changes one znode of /app, adds one, and lacks one."""
+
+    async def znodes(zk):
+        return {name: (await zk.get(f"/app/{name}")).data for name in await zk.get_children("/app")}
+
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/port").write_bytes(b"2")
+    (tmp_path / "app/new").write_bytes(b"n")
+    made = KitCommands(monkeypatch)
+    made.preparations, made.inspect = [prepare], znodes
+    return made
+
+
+@pytest.mark.parametrize(
+    ("words", "typed", "status", "last_line", "znodes"),
+    [
+        ("diff", "", 1, "plan ", BEFORE),
+        ("apply --dry-run --yes", "", 0, "plan ", BEFORE),
+        ("apply", "", 1, "a script needs --yes", BEFORE),
+        ("apply", "n\n", 1, "nothing was written", BEFORE),
+        ("apply", "y\n", 0, "applied", AFTER),
+        ("apply --yes", "", 0, "applied", AFTER),
+        ("apply --yes --delete", "", 0, "applied", {"new": b"n", "port": b"2"}),
+        ("apply --yes --plan 0123", "", 1, "have changed since plan 0123", BEFORE),
+        ("apply --yes --acl anyone", "", 2, "an ACL is written", None),
+    ],
+)
+def test_apply_writes_only_after_approval(kit, words, typed, status, last_line, znodes):
+    ended, lines = kit.run(config, f"{words} app /app", typed)
+    assert (ended, last_line in lines[-1], kit.found) == (status, True, znodes), lines
+
+
+def test_the_plan_of_diff_approves_apply(kit):
+    *_, kept, summary, plan = kit.run(config, "diff app /app")[1]
+    assert (kept.endswith("lacks it: /app/kept"), summary) == (True, "1 to create, 1 to change")
+    assert (kit.run(config, f"apply app /app --{plan}")[0], kit.found) == (0, AFTER)
+
+
+def test_a_znode_that_changes_while_the_user_decides_stops_all_writes(kit):
+    async def change_meanwhile(zk):
+        await prepare(zk)
+        await zk.set("/app/port", b"9")
+
+    kit.preparations = [prepare, change_meanwhile]
+    status, lines = kit.run(config, "apply app /app --yes")
+    assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
+    assert lines[-1].endswith("; nothing was written")
+
+
+@pytest.mark.parametrize(("option", "status"), [("", 2), ("--no-check", 0)])
+def test_broken_json_needs_no_check(kit, tmp_path, option, status):
+    (tmp_path / "app/a.json").write_text("{")
+    assert kit.run(config, f"apply app /app --yes {option}")[0] == status
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "status", "files"),
+    [
+        ("--dry-run --yes", "", 0, {"new": b"n", "port": b"2"}),
+        ("--force", "n\n", 1, {"new": b"n", "port": b"2"}),
+        ("--force", "y\n", 0, BEFORE | {"new": b"n"}),
+        ("--force --yes --delete", "", 0, BEFORE),
+    ],
+)
+def test_fetch_writes_only_after_approval(kit, tmp_path, options, typed, status, files):
+    assert kit.run(config, f"fetch app /app {options}", typed)[0] == status
+    assert {each.name: each.read_bytes() for each in (tmp_path / "app").iterdir()} == files
+
+
+def test_a_fetched_folder_has_no_difference(kit):
+    assert kit.run(config, "fetch fresh /app --yes")[1][-1] == "fetched"
+    for words in ("diff", "apply", "fetch"):
+        assert kit.run(config, f"{words} fresh /app") == (0, ["nothing to change"])
+
+
+@pytest.mark.parametrize(
+    ("error", "of_diff", "of_apply", "words"),
+    [
+        (trio.TooSlowError(), 69, 69, "no server of a:1 answers"),
+        (ConnectionLoss("/a"), 69, 69, "ConnectionLoss: /a"),
+        (NoAuth("/\x1b"), 2, 1, r"NoAuth: /\x1b"),
+        (ChangedMeanwhile("changed"), 2, 1, "changed"),
+        (PublishError("unusable"), 2, 2, "unusable"),
+        (PermissionError(13, "denied", "a\nb"), 2, 2, r"a\nb: denied"),
+    ],
+)
+def test_an_error_is_one_line_and_never_looks_like_a_difference(
+    kit, monkeypatch, error, of_diff, of_apply, words
+):
+    def fail(_config, _work):
+        raise error
+
+    monkeypatch.setattr("coord.cli.reviewing.run_connected", fail)
+    for command, status in (("diff", of_diff), ("apply", of_apply)):
+        assert kit.run(config, f"{command} app /app --hosts a:1") == (status, [f"coord: {words}"])

@@ -1,0 +1,125 @@
+"""`coord restore` and `coord rescue`: what they ask of the other replicas, and what they print."""
+
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.rescue import rescue
+from coord.cli.restore import restore
+from coord.consensus.configuration import Configuration, shown_number
+from coord.state.genesis import settings_of
+from coord.state.passwords import digest_id
+from coord.state.tree import DataTree
+from coord.storage.storage import Storage
+from tests.storage.test_archive_damage import kept
+from tests.storage.test_rescue import survivor
+
+__all__ = ["kept", "survivor"]
+
+SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'
+OTHERS = "then the others ({}), each with an empty data folder"
+
+
+def run(command, *words, typed=""):
+    return CliRunner().invoke(command, [*map(str, words)], typed, catch_exceptions=False)
+
+
+def others_say(monkeypatch, command, told):
+    """Return the list of the addresses that are asked."""
+    asked = []
+
+    def said_by(address, _tls):
+        asked.append(str(address))
+        return told
+
+    monkeypatch.setattr(f"coord.cli.{command.name}.said_by", said_by)
+    return asked
+
+
+@pytest.mark.parametrize(
+    ("told", "status", "warning"),
+    [
+        (None, 0, ""),
+        ({"coord_serving": "0"}, 0, ""),
+        ({}, 0, "cannot tell whether replica 2 serves: 127.0.0.1:2182 accepts"),
+        ({"coord_serving": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 serves: "),
+    ],
+)
+def test_a_restore_is_refused_beside_a_replica_that_serves(
+    kept, monkeypatch, told, status, warning
+):
+    kept.config.write_text(kept.config.read_text() + SECOND)
+    asked = others_say(monkeypatch, restore, told)
+    done = run(restore, kept.folder, kept.config)
+    assert (done.exit_code, kept.data.exists(), asked) == (status, not status, ["127.0.0.1:2182"])
+    assert done.stderr.startswith(warning)
+    assert bool(done.stderr) == bool(warning)
+    assert done.stdout.endswith(OTHERS.format(2) + "\n") == (not status)
+
+
+def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_file(kept):
+    digest = digest_id(b"super:new")
+    kept.config.write_text(f'super_digest = "{digest}"\nttl = true\n{kept.config.read_text()}')
+    done = run(restore, "-", kept.config, typed=kept.backups[0].read_bytes())
+    restored, start = done.output.splitlines()
+    assert restored.startswith(f"restored into {kept.data}: zxid 0x")
+    assert start == f"start replica 1 now: coord serve {kept.config}"
+    with closing(Storage.open(kept.data, 1)) as storage:
+        settings = settings_of(DataTree(storage.tree))
+    assert (settings.super_digest, settings.ttl_nodes) == (digest, True)
+    assert run(restore, kept.backups[0], kept.config).exit_code == 2  # the folder has data now
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--zxid", "0"), "need a folder"),
+        (("--at", "2020-01-01T00:00"), "need a folder"),
+        (("--zxid", "1f"), "1f is not a zxid"),
+        (("--at", "noon"), "noon is not a time"),
+    ],
+)
+def test_a_moment_must_be_well_formed_and_needs_a_folder(kept, options, words):
+    done = run(restore, kept.backups[0], kept.config, *options)
+    assert (done.exit_code, words in done.stderr, kept.data.exists()) == (2, True, False)
+
+
+def test_only_a_time_after_the_last_write_is_warned_of(kept):
+    late = "2025-12-31T00:00"
+    for options in ((), ("--at", kept.time), ("--zxid", hex(kept.zxid)), ("--at", late)):
+        value, said = kept.restore(*options)
+        assert (value, "later writes are not restored" in said) == (9, late in options)
+
+
+@pytest.mark.parametrize(("is_backup", "status"), [(True, 1), (False, 2)])
+def test_damaged_backups_and_a_damaged_log_differ_in_the_exit_status(kept, is_backup, status):
+    for path in kept.backups if is_backup else kept.logs[-1:]:
+        path.write_bytes(b"")
+    done = run(restore, kept.folder, kept.config)
+    assert (done.exit_code, done.stderr.count("\n")) == (status, 1), done.stderr
+
+
+def ensemble_of(folder):
+    with closing(Storage.open(folder, 1)) as storage:
+        return shown_number(Configuration.decode(storage.configuration()).ensemble)
+
+
+@pytest.mark.parametrize(
+    ("told", "typed", "status", "words"),
+    [
+        (None, "", 0, OTHERS.format("2, 3")),
+        (None, "y\n", 0, "kept, though it may never have been acknowledged: entries "),
+        (None, "n\n", 1, "ended: 2 sessions, and with them 2 ephemeral znodes"),
+        ({}, "", 0, "cannot tell whether replica 3 serves"),
+        ({"coord_serving": "0"}, "", 0, "start replica 1 now"),
+        ({"coord_serving": "1"}, "", 1, "serves: start this replica, and it follows"),
+    ],
+)
+def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, typed, status, words):
+    before = ensemble_of(survivor)
+    asked = others_say(monkeypatch, rescue, told and told | {"coord_ensemble": before})
+    done = run(rescue, "--" if typed else "--yes", survivor, typed=typed)
+    assert (done.exit_code, words in done.output) == (status, True), done.output
+    assert (ensemble_of(survivor) == before) == bool(status)
+    assert len(asked) == (1 if told and status else 2)

@@ -1,0 +1,276 @@
+"""`coord member`, `leader`, `settings` and `quorum set`, from their arguments to their output."""
+
+import json
+from types import SimpleNamespace
+
+import attrs
+import pytest
+import trio
+
+from coord.cli import member as module
+from coord.cli.ensemble import _await_leader, leader, settings
+from coord.cli.member import NewMember, member
+from coord.cli.quorum import quorum
+from coord.cli.reconfiguration import ReconfigClient, ReconfigError
+from coord.client import BadArguments, ConnectionLoss, Unimplemented
+from coord.wire.address import Address
+from tests.cli.in_memory import SUPER, KitCommands
+from tests.migration.test_hashing import with_super_user
+
+__all__ = ["with_super_user"]
+
+NEW = NewMember(4, Address("d", 2888), Address("d", 2181))
+AT = "d:2888 d:2181"
+UNCHANGED = "1 voter, 2 voter, 3 voter: majority"
+
+
+@pytest.fixture
+def kit(monkeypatch, with_super_user):
+    """Three voters. Replica 4 answers at its address, but never follows."""
+
+    async def asked(_place, _tls):
+        return {"coord_replica": "4"}
+
+    async def members(zk):
+        told = (await ReconfigClient(zk).look()).after
+        return f"{', '.join(f'{each.id} {each.role}' for each in told.members)}: {told.quorums}"
+
+    monkeypatch.setattr(module, "_asked", asked)
+    monkeypatch.setattr(module, "SILENCE_S", 1)
+    made = KitCommands(monkeypatch, 3, SUPER)
+    made.inspect = members
+    return made
+
+
+@pytest.mark.parametrize(
+    ("command", "words", "last_line", "members"),
+    [
+        (member, "remove 3", "removed: replica 3", "1 voter, 2 voter: majority"),
+        (member, "remove 3,3 --quorums 'simple L=2 R=1'", "removed: replica 3", "L=2 R=1"),
+        (member, "role 3 observer", "replica 3 follows and serves", "2 voter, 3 observer: "),
+        (member, f"add 4 {AT} --observer", "replica 4 follows and serves", "4 observer: "),
+        (member, f"add 4 {AT} --no-wait", "votes when it has caught up", "4 learner: "),
+        (member, f"move 3 {AT} --no-check", "replica 3 is known at d:2888 and d:2181", UNCHANGED),
+        (quorum, "set 'simple L=3 R=1'", "quorums: simple L=3 R=1", "L=3 R=1"),
+    ],
+)
+def test_a_change_is_shown_and_then_made_unless_it_is_a_dry_run(
+    kit, command, words, last_line, members
+):
+    status, (*shown, last) = kit.run(command, words)
+    assert (status, last.endswith(last_line), members in kit.found) == (0, True, True)
+    assert kit.run(command, f"{words} --dry-run") == (0, shown)
+    assert kit.found == UNCHANGED
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "last_line", "members"),
+    [
+        (f"add 3 {AT}", 1, "no id is used twice", UNCHANGED),
+        (f"add 5 {AT}", 1, "d:2181 is replica 4, and not replica 5", UNCHANGED),
+        (f"move 3 {AT}", 1, "d:2181 is replica 4, and not replica 3", UNCHANGED),
+        (f"replace 1 5 {AT}", 1, "d:2181 is replica 4, and not replica 5", UNCHANGED),
+        (f"replace 1 2 {AT}", 1, "no id is used twice", UNCHANGED),
+        (f"replace 9 4 {AT}", 1, "replica 9 is not a member", UNCHANGED),
+        (f"add 5 {AT} --dry-run", 0, "after:  voters 1, 2, 3 and 5, majority", UNCHANGED),
+        (f"replace 1 4 {AT} --dry-run", 0, "after:  voters 2, 3 and 4, majority", UNCHANGED),
+        (f"add 4 {AT} --quorums 'simple L=2 R=2'", 1, "refused: simple L=2 R=2: ", UNCHANGED),
+        (f"add 4 {AT} --quorums majority --no-wait", 2, "cannot be combined", None),
+        ("readmit 2", 1, "replica 2 votes, and has its original disk", UNCHANGED),
+        (f"add 4 {AT}", 75, "has followed no leader for 1 s", "4 learner: majority"),
+        (f"add 4 {AT} --quorums 'simple L=3 R=2'", 75, "no leader", "4 observer: majority"),
+        (f"replace 1 4 {AT}", 75, "no leader", "1 voter, 2 voter, 3 voter, 4 observer"),
+    ],
+)
+def test_a_change_goes_only_as_far_as_it_is_safe(kit, words, status, last_line, members):
+    ended, lines = kit.run(member, words)
+    assert (ended, last_line in lines[-1]) == (status, True), lines
+    assert members is None or members in kit.found
+
+
+@pytest.mark.parametrize(
+    ("words", "hint"),
+    [
+        (f"add 4 {AT}", "; give others with --quorums"),
+        ("remove 3", ": name others with --quorums"),
+        ("remove 3 --quorums 'simple L=3 R=1'", None),
+    ],
+)
+def test_quorums_that_no_longer_fit_come_with_a_hint(kit, words, hint):
+    kit.preparations = [lambda zk: ReconfigClient(zk).change("quorums=simple L=3 R=1")]
+    status, [line] = kit.run(member, words)
+    assert (status, line.endswith("others with --quorums")) == (1, hint is not None), line
+
+
+def test_the_list_names_the_leader_and_who_is_away(kit):
+    async def stop_a_follower(_zk):
+        kit.servers.stop(max({1, 2, 3} - {kit.servers.leader}))
+        await trio.sleep(5)
+
+    kit.preparations = [stop_a_follower]
+    told = json.loads("".join(kit.run(member, "list --json")[1]))
+    _heading, *rows, summary = kit.run(member, "list")[1]
+    assert [int(row.split()[0]) for row in rows if " leader " in row] == [told["leader"]]
+    assert ["in step" in row for row in rows] == [each["is_level"] for each in told["members"]]
+    assert sum("away, or behind" in row for row in rows) == 1
+    assert summary.endswith("the next failure may stop writes")
+
+
+@pytest.mark.parametrize(
+    ("role", "is_whole", "is_level", "state"),
+    [
+        ("voter", False, True, "without a vote: it has lost its disk"),
+        ("observer", False, True, "in step"),
+        ("voter", True, False, "behind"),
+    ],
+)
+def test_the_state_of_a_member(role, is_whole, is_level, state):
+    told = attrs.evolve(NEW.told(role), is_whole=is_whole, is_level=is_level)
+    assert module._state(told) == state
+
+
+def test_the_leadership_moves_unless_it_is_there_or_this_is_a_dry_run(kit):
+    async def leads(zk):
+        return (await ReconfigClient(zk).look()).leader
+
+    kit.inspect = leads
+    kit.run(member, "list")
+    old, new = kit.found, kit.found % 3 + 1
+    assert kit.run(leader, f"move {old}") == (0, [f"replica {old} leads"])
+    status, shown = kit.run(leader, f"move {new} --dry-run")
+    assert (status, len(shown), kit.found) == (0, 3, old)
+    assert kit.run(leader, f"move {new}") == (0, [*shown, f"replica {new} leads"])
+    assert kit.found == new
+
+
+async def test_another_leader_than_the_wanted_one_is_a_temporary_failure(servers):
+    async with servers.connect() as zk:
+        with pytest.raises(ReconfigError, match="and not replica 9: try again") as raised:
+            await _await_leader(ReconfigClient(zk), 9)
+    assert raised.value.status == 75
+
+
+@pytest.mark.parametrize(
+    ("words", "changed"),
+    [
+        ("", {}),
+        ("--ttl", {"ttl": True}),
+        ("--no-ttl", {"ttl": False}),
+        ("--super-digest ''", {"has_super": False}),
+        ("--digest-algorithm SHA3-256,SHA1", {"digest_algorithm": "SHA3-256,SHA-1"}),
+    ],
+)
+def test_only_the_named_settings_change(kit, words, changed):
+    async def ttl_and_super(zk):
+        told = (await ReconfigClient(zk).look()).after
+        return told.ttl, told.has_super
+
+    kit.inspect = ttl_and_super
+    before, was = json.loads(kit.run(settings, "--json")[1][0]), kit.found
+    after = before | changed
+    assert kit.run(settings, f"{words} --json --dry-run") == (0, [json.dumps(after)])
+    assert kit.found == was
+    status, lines = kit.run(settings, words)
+    assert (status, kit.found) == (0, (after["ttl"], after["has_super"]))
+    assert ("may have" in lines[0], "there is one" in lines[1]) == kit.found
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "words"),
+    [
+        (trio.TooSlowError, 69, "no server of a:1 serves"),
+        (ConnectionLoss, 69, "the connection was lost"),
+        (Unimplemented, 1, "it is not coord"),
+        (BadArguments, 1, "refused: BadArguments"),
+    ],
+)
+def test_an_error_of_the_client_is_one_line(kit, monkeypatch, error, status, words):
+    def fail(_config, _work):
+        raise error
+
+    monkeypatch.setattr("coord.cli.reconfiguration.run_connected", fail)
+    ended, [line] = kit.run(member, "list --hosts a:1")
+    assert (ended, words in line) == (status, True)
+
+
+@pytest.mark.parametrize(
+    ("refusal", "is_busy", "status", "words"),
+    [
+        ("busy", True, 75, "another change is still in progress after 30 s"),
+        ("'digest_algorithm=SHA256' is unknown", False, 1, "knows only SHA-1"),
+    ],
+)
+async def test_a_leader_that_keeps_refusing(autojump_clock, refusal, is_busy, status, words):
+    class RefusedReconfig(ReconfigClient):
+        async def _ask(self, wanted, *, is_trial):
+            return SimpleNamespace(refusal=refusal, is_busy=is_busy)
+
+    with pytest.raises(ReconfigError, match=words) as raised:
+        await RefusedReconfig(None).preview("ttl=true")
+    assert (raised.value.status, trio.current_time() >= 30) == (status, is_busy)
+
+
+class OneMember:
+    """An ensemble whose only member is NEW, with the roles that it has one after the other."""
+
+    tls, is_dry_run = None, False
+
+    def __init__(self, *roles):
+        self.roles, self.changes = list(roles), []
+
+    async def look(self):
+        role = self.roles.pop(0) if len(self.roles) > 1 else self.roles[0]
+        told = attrs.evolve(NEW.told(role), is_level=role != "behind")
+        other = attrs.evolve(NEW.told("voter"), id=1, client_address="a:2181")
+        return SimpleNamespace(before=SimpleNamespace(members=[told, other]))
+
+    async def change(self, *wanted):
+        self.changes.append((len(self.roles), *wanted))
+
+
+def answering(monkeypatch, *answers):
+    """Let NEW give these answers, and then repeat the last. Member 1 is of the ensemble 1f."""
+    left = list(answers)
+
+    async def asked(place, _tls):
+        if place != NEW.client:
+            return {"coord_ensemble": "1f"}
+        return left.pop(0) if len(left) > 1 else left[0]
+
+    monkeypatch.setattr(module, "_asked", asked)
+
+
+FOUR = {"coord_replica": "4"}
+
+
+@pytest.mark.parametrize(
+    ("answers", "refusal"),
+    [
+        ([None, {}, FOUR], ""),
+        ([FOUR | {"coord_ensemble": "1f"}], ""),
+        ([FOUR | {"coord_ensemble": "0" * 16}], ""),
+        ([FOUR | {"coord_ensemble": "2e"}], "has data of another ensemble"),
+        ([None], "nobody answers at d:2181 within 30 s"),
+        ([{}], "d:2181 is no replica"),
+    ],
+)
+async def test_a_new_member_must_run_without_foreign_data(
+    autojump_clock, monkeypatch, answers, refusal
+):
+    answering(monkeypatch, *answers)
+    if not refusal:
+        await module.require_running(OneMember("observer"), NEW)
+        return
+    with pytest.raises(ReconfigError, match=refusal):
+        await module.require_running(OneMember("observer"), NEW)
+
+
+async def test_a_member_with_a_leader_may_take_long_and_votes_only_then(
+    autojump_clock, monkeypatch
+):
+    answering(monkeypatch, {"coord_leader": "1"})
+    ensemble = OneMember(*["behind"] * 200, "observer")  # 40 s
+    await module._promote(ensemble, NEW, "voter", "majority", leaving=2)
+    line = "server.4=d:2888:2888:participant;d:2181"
+    assert ensemble.changes == [(1, f"{line}\nquorums=majority", "2")]
+    assert trio.current_time() > module.SILENCE_S
