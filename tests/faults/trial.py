@@ -14,6 +14,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -29,10 +30,7 @@ LIBRARIES = ("trio.testing", "hypothesis.strategies", "cattrs", "pytest_trio", "
 NOT_COPIED = shutil.ignore_patterns(
     ".git", "*venv", ".*_cache", ".hypothesis", "build", "*.so", "compiled.json", "*.egg-info"
 )
-OPTIONS = [
-    *("-x", "-n0", "--assert=plain", "--tb=short"),
-    *("-p", "no:cacheprovider", "-o", "tmp_path_retention_policy=none"),
-]
+OPTIONS = ["-x", "-n0", "--assert=plain", "--tb=short", "-p", "no:cacheprovider"]
 MEMORY_BYTES = 3 << 30
 """A fault may allocate in an endless loop."""
 STARTUP_S = 120.0
@@ -41,8 +39,15 @@ STARTUP_S = 120.0
 class TrialReporter:
     """The pytest plugin in the fork. It sends (event, detail) to the parent."""
 
-    def __init__(self, parent: Connection, module: str) -> None:
-        self._parent, self._module = parent, module
+    def __init__(self, parent: Connection, module: str, link: Path) -> None:
+        """`link` will lead to the tests' files, so that the parent can remove them."""
+        self._parent, self._module, self._link = parent, module, link
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_configure(self, config: pytest.Config) -> None:
+        """Keep the tests' files out of pytest's shared folder, which other runs clean up."""
+        config.option.basetemp = tempfile.mkdtemp(prefix="coord-trial-")
+        self._link.symlink_to(config.option.basetemp)
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -73,6 +78,7 @@ class CheckoutCopy:
     def __init__(self, folder: Path) -> None:
         self.root = folder.resolve() / "checkout"
         self.output = folder / "output"
+        self._files = folder / "files"
         self._times = itertools.count(int(time.time()) + 1)
         shutil.copytree(ROOT, self.root, symlinks=True, ignore=NOT_COPIED)
         if (ROOT / ".git").exists():  # some tests unpack an older release
@@ -105,7 +111,7 @@ class CheckoutCopy:
         sys.stdout.flush()
         if (pid := os.fork()) == 0:
             try:
-                self._run_pytest(arguments, TrialReporter(theirs, module))
+                self._run_pytest(arguments, TrialReporter(theirs, module, self._files))
                 theirs.send(("ended", ""))
             finally:
                 os._exit(0)
@@ -117,6 +123,8 @@ class CheckoutCopy:
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
+            shutil.rmtree(self._files.resolve(), ignore_errors=True)
+            self._files.unlink(missing_ok=True)
 
     def _run_pytest(self, arguments: list[str], reporter: TrialReporter) -> None:
         os.setsid()

@@ -12,7 +12,8 @@ import subprocess, sys
 def test_small():
     from coord.limits import fits
     assert fits(1)
-def test_child():
+def test_child(tmp_path):
+    assert "pytest-of-" not in str(tmp_path), "another run of pytest may remove it"
     program = "from coord.limits import fits; assert fits(3)"
     subprocess.run([sys.executable, "-c", program], cwd="/", check=True)
 def test_broken():
