@@ -90,6 +90,23 @@ def test_what_cannot_be_is_not_placed(shell, path, stat, code):
     assert error_of(place, shell, path, b"", stat) == code
 
 
+def test_a_znode_keeps_its_kind_and_an_ephemeral_one_gets_no_children(shell):
+    shell.run("create /plain; create:1 /mine; container /box")
+    owned = attrs.evolve(THERE, ephemeral_owner=shell.connection(1).session_id)
+    assert error_of(place, shell, "/plain", b"", owned) == -8
+    assert error_of(place, shell, "/mine") == -8
+    assert error_of(place, shell, "/box") == -8
+    assert error_of(place, shell, "/mine/child") == -108
+    place(shell, "/mine", b"changed", owned)
+    assert shell.run("get /mine") == "changed"
+
+
+@pytest.mark.parametrize(("stat", "creates"), [(bytes(67), 0), (bytes(69), 0), (bytes(68), -1)])
+def test_a_malformed_stat_or_count_is_refused(shell, stat, creates):
+    placed = PlaceRequest("/a", b"", OPEN, stat, creates, zxid=0x200)
+    assert error_of(shell.connection(1).ask, OpCode.PLACE, placed) == -8
+
+
 def test_it_is_for_the_super_user_and_for_replicas_that_all_know_it():
     assert error_of(place, MachineShell(), "/a") == -102
     older = MachineShell(attrs.evolve(SETTINGS, format_level=1))

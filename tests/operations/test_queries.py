@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.operations.queries import NAME_BYTES, SURPRISING_BYTES
 from coord.wire.errors import NoNode
 from coord.wire.numbers import OpCode
 from tests.operations.shell import MachineShell, answers
@@ -82,3 +83,23 @@ def test_long_names_are_listed_whole():
     for name in names:
         shell.one(f"create /{name}")
     assert shell.run("ls /").split() == sorted([*names, "zookeeper"])
+
+
+@pytest.mark.parametrize(
+    ("opcode", "body", "size"),
+    [
+        (OpCode.EXISTS, b"\0\0\0\2/a\0", 68),
+        (OpCode.GET_DATA, b"\0\0\0\2/a\0", 1120),
+        (OpCode.GET_DATA, b"\0\0\0\4/a/b\0", 500),
+        (OpCode.GET_DATA, b"\0\0\0\2/z\0", 500),
+        (OpCode.GET_DATA, b"\0\0\0\2/", 0),
+        (OpCode.GET_CHILDREN, b"\0\0\0\2/a\0", NAME_BYTES),
+        (OpCode.GET_CHILDREN2, b"\0\0\0\0\0", 2 * NAME_BYTES),
+        (OpCode.GET_CHILDREN, b"\0\0\0\2/z\0", 0),
+        (OpCode.GET_ACL, b"\0\0\0\2/a", SURPRISING_BYTES),
+    ],
+)
+def test_the_size_of_a_reply_is_foreseen_behind_a_write_of_500_bytes(opcode, body, size):
+    shell = MachineShell()
+    shell.run(f"create /a {'x' * 996}; create /a/b")
+    assert shell.server.machine.foresee(opcode.to_bytes(8) + body, 500) == size

@@ -7,6 +7,7 @@ from coord import jute
 from coord.consensus.configuration import Configuration, MemberRole
 from coord.operations.reconfiguration import (
     WrongChangeError,
+    is_readable,
     moved,
     next_configuration,
     promoted,
@@ -56,3 +57,64 @@ def test_a_retried_removal_is_forgiven_only_where_asked():
     assert changed(leaving="9", forgives=True).members == THREE.members
     with pytest.raises(WrongChangeError, match="replica 9"):
         changed(leaving="9")
+
+
+def observers(count):
+    return ",".join(f"server.{n}=h{n}:1:2:observer;3" for n in range(4, 4 + count))
+
+
+@pytest.mark.parametrize(
+    ("joining", "leaving", "reason"),
+    [
+        pytest.param(observers(98), "", "101 members are more than 100", id="too many"),
+        ("ttl=yes", "", "neither true nor false"),
+        ("super_digest=ann:secret", "", "is not user:hash"),
+        ("digest_algorithm=rot13", "", "digest_algorithm: 'rot13' is none of"),
+        ("host4:2888", "", 'is not "server.N='),
+        ("server.0=h:1:2;3", "", "id 0 is not between 1 and 255"),
+        ("server.256=h:1:2;3", "", "id 256 is not between"),
+        ("server.4=h:1:2", "", "names no client port"),
+        ("server.4=h:1:2:witness;3", "", 'is not "host:port:port:role'),
+        ("server.4=h:70000:2;3", "", "70000"),
+        ("server.4=10.0.0.1:2888:2;3", "", "10.0.0.1:2888 is used twice"),
+        ("server.4=h:1:2;10.0.0.1:2181", "", "10.0.0.1:2181 is used twice"),
+        ("server.2.disk=new", "", "replica 2 does not follow"),
+        ("quorums=simple L=1 R=1", "", "quorums = simple L=1 R=1: "),
+        ("", "1,2,3", "no voter is left"),
+        ("", "one", "'one' is not a replica id"),
+        ("", "0001", "'0001' is not a replica id"),
+    ],
+)
+def test_an_impossible_change_is_refused_with_its_reason(joining, leaving, reason):
+    with pytest.raises(WrongChangeError, match=reason):
+        changed(joining, leaving)
+
+
+def test_the_limits_of_ids_and_members_are_inclusive():
+    assert len(changed(observers(97)).members) == 100
+    assert changed("server.255=h:1:2;3").member(255).client_address == "h:3"
+
+
+def test_a_member_that_names_no_client_port_keeps_its_own_and_its_disk():
+    member = changed("server.2=h:1:2").member(2)
+    assert member == attrs.evolve(THREE.member(2), peer_address="h:1")
+
+
+def test_only_a_complete_list_may_share_a_client_address():
+    request = ReconfigRequest(None, None, "server.1=a:1:2;c:3,server.2=b:1:2;c:3", -1)
+    members = next_configuration(THREE, request, {}).members
+    assert [each.client_address for each in members] == ["c:3", "c:3"]
+
+
+@pytest.mark.parametrize(
+    ("joining", "leaving", "readable"),
+    [
+        (f"{FOURTH},ttl=true", "9", True),
+        ("server.4=h:1", "", False),
+        ("colour=red", "", False),
+        ("server.4", "", False),
+        ("", "one", False),
+    ],
+)
+def test_syntax_is_judged_without_the_members(joining, leaving, readable):
+    assert is_readable(ReconfigRequest(joining, leaving, None, -1)) == readable

@@ -465,3 +465,9 @@ def test_a_multi_read_counts_child_names_against_its_limit():
     shell = owning(SLICE_NAMES // 10)
     assert shell.run("multiread " + " + ".join(["ls /a"] * 9)) != "-5"
     assert shell.run("multiread " + " + ".join(["ls /a"] * 10)) == "-5"
+
+
+def test_a_multi_read_refuses_a_listing_that_needs_slices():
+    shell = SlicingShell()
+    shell.entry(["create /a", *(f"create /a/{n}" for n in range(SLICE_NAMES + 1))])
+    assert shell.run("multiread ls /a") == "-5"

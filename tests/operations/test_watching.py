@@ -2,6 +2,8 @@
 
 import pytest
 
+from coord import jute
+from coord.operations.slices import SLICE_PATHS
 from coord.wire.errors import MarshallingError
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetWatches2Request, SetWatchesRequest
@@ -110,3 +112,19 @@ def test_set_watches2_sets_staying_watches_without_catching_up_and_null_lists_ar
     assert shell.run("2: set /a y; 2: create /b; events") == "changed /a created /b"
     with pytest.raises(MarshallingError):
         shell.connection(1).ask(OpCode.SET_WATCHES, SetWatchesRequest(0, None, (), ()))
+
+
+def test_a_set_watches_that_is_cut_short_sets_nothing():
+    shell = MachineShell()
+    body = jute.encode(SetWatchesRequest(0, (), ("/a",), ()))
+    for size in range(len(body)):
+        with pytest.raises(MarshallingError):
+            shell.connection(1).ask_bytes(OpCode.SET_WATCHES, body[:size])
+    assert shell.server.machine.watches.count == 0
+
+
+def test_a_short_set_watches_with_more_paths_than_a_slice_is_answered_whole():
+    shell = MachineShell()
+    paths = ("",) * SLICE_PATHS + ("/a",)
+    shell.connection(1).ask(OpCode.SET_WATCHES, SetWatchesRequest(1, paths, (), ()))
+    assert shell.run("events") == "deleted /a"

@@ -91,3 +91,11 @@ def test_settings_of_a_newer_format_are_refused():
     genesis.found(tree, Settings(FORMAT_LEVEL + 1, b"", b"", None, ttl_nodes=False))
     with pytest.raises(ValueError, match="newer"):
         genesis.settings_of(tree)
+
+
+def test_a_quota_that_is_set_or_removed_twice_counts_once():
+    tree = founded()
+    for is_limited, nearest in [(False, None), (True, b"/a"), (True, b"/a"), (False, None)]:
+        tree.limit(b"/a", is_limited)
+        assert tree.nearest_quota(b"/a/b") == nearest
+    assert tree._quota_lengths == []

@@ -1,7 +1,9 @@
 """A folder with backups and the log since: what of it is kept, and the state of any moment."""
 
 import errno
+import io
 import os
+from contextlib import closing
 from functools import partial
 
 import attrs
@@ -288,6 +290,21 @@ def test_a_moment_that_the_clock_showed_twice_is_asked_for(followed, backed_up):
     for seconds in (12, 20, 27):
         with pytest.raises(ArchiveError, match="a clock of the ensemble was wrong"):
             followed.at(time_ms=TIME_MS + 1000 * seconds)
+
+
+def test_the_times_of_an_earlier_ensemble_do_not_show_a_wrong_clock(followed, tmp_path):
+    followed.replica.run("wait 60000; set /a late")
+    followed.add_log()
+    followed.replica.flush()
+    file = io.BytesIO(b"".join(Backup.begin(followed.replica.storage.tree, 0)))
+    restore(tmp_path / "next", file, NewEnsemble(1, config(tmp_path).members, None), print)
+    with closing(Storage.open(tmp_path / "next", 1)) as restored:
+        begun = Backup.begin(restored.tree, 0)
+        summary = attrs.evolve(begun.summary, taken_ms=TIME_MS + 9000)
+        with followed.archive.backup() as file:
+            file.writelines(Backup(summary, begun._export))
+    replay = Replay(followed.archive.folder, WantedState(time_ms=TIME_MS + 9000))
+    assert replay.summary == summary
 
 
 def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):

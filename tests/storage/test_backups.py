@@ -9,16 +9,19 @@ import pytest
 
 from coord.config import structure
 from coord.consensus.configuration import Configuration, MemberRole
+from coord.consensus.log import ORIGIN, EntryKind, make_entry
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import AttachRequest
-from coord.state.tree import recompute_digest
+from coord.state.store import Table
+from coord.state.tree import STATE_KEY, recompute_digest
 from coord.storage import snapshots
 from coord.storage.archive import ArchiveWriter
 from coord.storage.backups import Backup, BackupError, BackupReader, read, without_key
 from coord.storage.environment import whole_file
-from coord.storage.errors import DamagedLog, DataFolderError
+from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError
 from coord.storage.founding import NewEnsemble, Rescue, restore
 from coord.storage.offline import stopped_backup
+from coord.storage.rehearsal import rehearse_file
 from coord.storage.storage import Storage
 from coord.wire.errors import SessionExpired
 from tests.operations.server import SETTINGS, TIME_MS
@@ -298,4 +301,37 @@ def test_without_its_log_a_tree_that_has_no_checkpoint_gives_no_backup(tmp_path)
     StoredReplica(tmp_path / "old").storage.close()
     shutil.rmtree(tmp_path / "old" / "log")
     with pytest.raises(DamagedLog, match="No tree"), stopped_backup(tmp_path / "old", print):
+        pass
+
+
+def test_the_entry_that_ends_a_change_leaves_as_an_empty_one(replica):
+    before = Configuration.decode(replica.server.machine.configuration)
+    entry = make_entry(ORIGIN, 1, EntryKind.CONFIGURATION, before.after(before, 2).encode())
+    assert without_key(entry) == attrs.evolve(entry, kind=EntryKind.EMPTY, payload=b"")
+
+
+def test_a_backup_whose_counters_rotted_in_memory_is_refused(replica):
+    tree = replica.storage.tree
+    row = tree.row(Table.META, STATE_KEY)
+    tree.put_row(Table.META, STATE_KEY, row[:4] + b"\1" + row[5:])
+    replica.flush()
+    with pytest.raises(BackupError, match="its counts are damaged"):
+        list(read(io.BytesIO(b"".join(Backup.begin(tree, TIME_MS)))))
+
+
+def test_a_rehearsal_finds_a_znode_that_no_parent_lists(replica, tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    tree = replica.server.machine._tree
+    tree.place(b"/nobody/orphan", tree.node(b"/app"))
+    tree.save()
+    replica.flush()
+    backup = b"".join(Backup.begin(replica.storage.tree, TIME_MS))
+    with pytest.raises(DamagedTree, match="do not have the digest"):
+        rehearse_file(io.BytesIO(backup), print)
+
+
+def test_a_folder_whose_first_entry_is_damaged_is_not_called_empty(tmp_path):
+    StoredReplica(tmp_path / "old").storage.close()
+    spoil(tmp_path / "old", 1)
+    with pytest.raises(DamagedEntry, match="entry 1"), stopped_backup(tmp_path / "old", print):
         pass

@@ -8,7 +8,7 @@ from coord.consensus.log import LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.store import Table
 from coord.storage.catch_up import finish_checkpoint
-from coord.storage.checkpoint import CheckpointLimits
+from coord.storage.checkpoint import CheckpointLimits, read_journal
 from coord.storage.errors import DamagedTree, DiskFull, StorageFailed
 from coord.storage.tree import TreeStore
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all
@@ -156,3 +156,16 @@ def test_a_complete_journal_is_merged_offline_unless_it_is_damaged(open_tree, is
         finish_checkpoint(open_tree(checked_bytes_max=0))
         tree = open_tree()
         assert (tree.unfinished(), everything(tree)) == (None, held)
+
+
+@pytest.mark.parametrize(
+    ("database", "key", "finding"),
+    [(b"journal", bytes(4), "piece 0 of the tree's journal"), (b"state", b"journal", "'journal'")],
+)
+def test_a_journal_that_rots_after_the_scrub_is_not_read(open_tree, database, key, finding):
+    tree = open_tree(limits=SMALL)
+    fill(tree, 2)
+    begin_flush(tree, 1).abort()
+    flip_bit(tree.file.environment.path, database, key, 0)
+    with tree.file.environment.read() as transaction, pytest.raises(DamagedTree, match=finding):
+        read_journal(tree.file, transaction)

@@ -38,3 +38,10 @@ def test_a_log_with_a_volume_of_its_own_is_judged_by_that(tmp_path):
     (tmp_path / "log").symlink_to("/dev/shm")
     assert "".join(doubts(tmp_path, {})).count("is on tmpfs") == 1
     assert list(doubts(tmp_path, {SCRATCH: "1"})) == []
+
+
+def test_a_log_on_an_unfit_volume_is_named_beside_a_fit_data_folder(monkeypatch):
+    kinds = {"data": "ext4", "log": "nfs"}
+    monkeypatch.setattr("coord.storage.file_systems.kind_of", lambda path: kinds[path.name])
+    [warning] = doubts(Path("/data"), {})
+    assert warning.startswith("the log's folder /data/log is on nfs, a remote file system")

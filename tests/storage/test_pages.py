@@ -5,7 +5,7 @@ import pytest
 from coord.consensus.log import HardState, position_after
 from coord.storage import recovery
 from coord.storage.errors import DamagedLog
-from coord.storage.log_file import FLUSHED
+from coord.storage.log_file import FLUSHED, FlushMark
 from tests.storage.samples import history, persist
 
 PAGE = 4096
@@ -117,3 +117,12 @@ def test_a_file_without_its_second_meta_page_is_damage(file):
     file.write_bytes(file.read_bytes()[: PAGE + 100])
     with pytest.raises(DamagedLog, match="cut off"):
         recovery.open_log(file.parent)
+
+
+def test_an_unproved_transaction_whose_entries_are_not_in_a_row_is_torn(file, open_log):
+    mark = FlushMark(file.parent)
+    mark.write(min(numbers(file.read_bytes())))
+    mark.close()
+    size = b"\x08\x00"  # of the key, before the key
+    file.write_bytes(file.read_bytes().replace(size + (10).to_bytes(8), size + (42).to_bytes(8)))
+    assert open_log().last_index == 9

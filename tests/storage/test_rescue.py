@@ -10,7 +10,7 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.node import Node
 from coord.consensus.settings import NodeSettings, Recovered
 from coord.operations.machine import StateMachine
-from coord.storage.errors import DamagedEntry, DataFolderError, StorageFailed
+from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, StorageFailed
 from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.founding import Rescue, rescue_last_disk
 from coord.storage.storage import Storage
@@ -187,3 +187,13 @@ def test_a_rescue_that_cannot_copy_leaves_the_folder_as_it_was(survivor):
     found.close()
     (survivor.parent / "away").rename(survivor / "identity.json")
     assert sorted(survivor.iterdir()) == before
+
+
+def test_a_rescue_that_cannot_apply_the_log_releases_the_folder(survivor, start, monkeypatch):
+    def fail(*_):
+        raise DamagedTree("a znode is damaged")
+
+    monkeypatch.setattr("coord.storage.catch_up.AppliedState.apply", fail)
+    with pytest.raises(DamagedTree):
+        Rescue(survivor)
+    assert start().log.last_index

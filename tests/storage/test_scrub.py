@@ -8,6 +8,8 @@ import pytest
 
 from coord.consensus.log import LogPosition
 from coord.state.store import Table
+from coord.storage.backups import Backup
+from coord.storage.catch_up import finish_checkpoint
 from coord.storage.errors import DamagedTree
 from coord.storage.pages import NUMBER_AT, Scrub
 from coord.storage.snapshots import SnapshotReader
@@ -50,7 +52,7 @@ def test_it_is_served_from_the_start_and_flushed_and_sent_when_all_was_looked_at
     tree = opened(path)
     assert everything(tree) == made[1]
     assert tree.get(b"/parent1/nobody") is None
-    assert SnapshotReader.begin(tree) is None
+    assert SnapshotReader.begin(tree) is Backup.begin(tree, 0) is None
     with pytest.raises(AssertionError, match="the scrub is not done"):
         tree.freeze(LogPosition(5, 1, 35), b"")
     slices = 1
@@ -155,3 +157,10 @@ def test_a_flipped_bit_in_the_page_count_is_damage(path, bit, checked_bytes_max)
     (path / "data.mdb").write_bytes(data)
     with pytest.raises(DamagedTree):
         TreeStore.open(path, checked_bytes_max=checked_bytes_max)
+
+
+def test_an_offline_command_scrubs_to_the_end(path, monkeypatch):
+    monkeypatch.setattr("coord.storage.catch_up.LOOK_S", 0.0)
+    with closing(opened(path)) as tree:
+        finish_checkpoint(tree)
+        assert tree.file.scrub is None

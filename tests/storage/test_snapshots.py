@@ -179,6 +179,23 @@ def test_records_that_are_not_in_order_are_refused(target):
         target.feed(framed(2, 1, record))
 
 
+def test_an_end_that_counts_other_records_than_have_come_is_refused(chunks, target):
+    target.feed(chunks[0])
+    with pytest.raises(SnapshotError, match="records are missing"):
+        target.feed(framed(1, 3, snapshots._COUNTS.pack(0, 1)))
+
+
+@pytest.mark.parametrize("kinds", [[1], [0, 0], [0, 2, 1], [0, 3, 2], [0, 3, 3]])
+def test_chunks_come_in_the_order_head_nodes_rows_end(target, kinds):
+    head = snapshots._FORMAT.pack(snapshots.FORMAT) + Checkpoint().encode()
+    bodies = [head, b"", b"", snapshots._COUNTS.pack(0, 0)]
+    *right, wrong = (framed(number, kind, bodies[kind]) for number, kind in enumerate(kinds))
+    for chunk in right:
+        target.feed(chunk)
+    with pytest.raises(SnapshotError, match="cannot come next"):
+        target.feed(wrong)
+
+
 def test_a_snapshot_of_another_format_is_refused(tree, target, monkeypatch):
     monkeypatch.setattr(snapshots, "FORMAT", 2)
     first = next(SnapshotReader.begin(tree))

@@ -1,0 +1,148 @@
+"""An error of LMDB or of the system becomes the error of storage that says what to do."""
+
+import errno
+import os
+
+import lmdb
+import pytest
+
+from coord.storage.environment import DATA, Environment
+from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError, DiskFull, StorageFailed
+from coord.storage.folder import IDENTITY, DataFolder
+from coord.storage.log_file import FlushMark
+from coord.storage.snapshots import SnapshotWriter
+from tests.storage.samples import history, persist
+
+ENTRIES = history(3)
+
+
+def raising(error):
+    def fail(*_, **__):
+        raise error
+
+    return fail
+
+
+def failing_with(code):
+    return raising(OSError(code, os.strerror(code)))
+
+
+def opened(path, map_bytes=1 << 30):
+    return Environment(path, map_bytes=map_bytes, locked=False, durable=False, damage=DamagedTree)
+
+
+@pytest.mark.parametrize(
+    ("error", "wanted"),
+    [
+        (lmdb.InvalidError("not LMDB's"), DamagedTree),
+        (lmdb.DiskError("full"), DiskFull),
+        (lmdb.Error("Input/output error"), StorageFailed),
+        (PermissionError(errno.EACCES, "denied"), StorageFailed),
+    ],
+)
+def test_a_file_that_cannot_be_opened(tmp_path, monkeypatch, error, wanted):
+    monkeypatch.setattr(lmdb, "open", raising(error))
+    monkeypatch.setattr("coord.storage.environment.free_bytes", lambda _: 1 << 40)
+    with pytest.raises(wanted) as raised:
+        opened(tmp_path)
+    assert raised.type is wanted
+
+
+@pytest.mark.parametrize("begin", [Environment.read, Environment.write])
+def test_a_transaction_that_cannot_begin(tmp_path, begin):
+    environment = opened(tmp_path)
+    environment.close()
+    with pytest.raises(StorageFailed):
+        begin(environment)
+
+
+def test_a_truncated_file_that_cannot_be_extended(tmp_path, monkeypatch):
+    environment = opened(tmp_path)
+    environment.database(b"state")
+    environment.close()
+    os.truncate(tmp_path / DATA, 2 * environment.page_bytes)
+    with pytest.raises(DamagedTree, match="it cannot have"):
+        opened(tmp_path, map_bytes=environment.page_bytes)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "truncate", failing_with(errno.EIO))
+        with pytest.raises(StorageFailed, match="cannot lengthen"):
+            opened(tmp_path)
+    opened(tmp_path).close()  # LMDB refuses a file that this process still has open
+
+
+@pytest.mark.parametrize("version", [lambda **_: (1, 0, 0), raising(lmdb.Error("no such one"))])
+def test_a_library_without_lmdb_0_9_is_refused(tmp_path, monkeypatch, version):
+    monkeypatch.setattr(lmdb, "version", version)
+    with pytest.raises(DataFolderError, match=r"needs LMDB 0\.9"):
+        opened(tmp_path)
+
+
+def test_an_identity_that_cannot_be_read_or_written(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("coord.storage.environment.flush_file", failing_with(errno.ENOSPC))
+        with pytest.raises(DataFolderError, match="cannot be written: No space"):
+            DataFolder(tmp_path, 1)
+    (tmp_path / IDENTITY).mkdir()
+    with pytest.raises(DataFolderError, match="cannot be read"):
+        DataFolder(tmp_path, 1)
+
+
+def test_a_file_system_without_locks_is_not_called_in_use(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.unix.flock", failing_with(errno.ENOLCK))
+    with pytest.raises(DataFolderError, match="cannot be used: No locks"):
+        DataFolder(tmp_path, 1)
+
+
+def test_a_tree_that_cannot_be_removed(start):
+    folder = start().folder
+    folder.tree_path("tree.7").touch()
+    with pytest.raises(StorageFailed, match=r"cannot remove tree\.7"):
+        folder.remove_tree("tree.7")
+
+
+def test_a_flush_mark_that_cannot_be_written(tmp_path):
+    mark = FlushMark(tmp_path)
+    mark.close()
+    with pytest.raises(StorageFailed, match=r"a write in .*flushed failed"):
+        mark.write(1)
+
+
+def test_a_short_write_of_the_write_ahead_file_is_a_full_disk(open_log, monkeypatch):
+    def refuses_short_writes(step, *arguments):
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "pwrite", lambda _descriptor, data, _at: len(data) - 1)
+            with pytest.raises(DiskFull):
+                step(*arguments)
+
+    log = open_log()
+    refuses_short_writes(log.write_ahead)
+    assert not log.writes_ahead
+    log.write_ahead()
+    refuses_short_writes(log.stage, [persist(*ENTRIES)])
+    assert (log.under_way, log.last_index) == (0, 0)
+
+
+@pytest.mark.parametrize("count", [0, 1], ids=["a record", "an entry"])
+def test_a_log_whose_map_is_full(open_log, monkeypatch, count):
+    monkeypatch.setattr("coord.storage.recovery.MAP_BYTES", 1 << 20)
+    log = open_log()
+    log.write([persist(ENTRIES[0])])
+    large = history(2, size=2 << 20)[1:] * count
+    with pytest.raises(DiskFull):
+        log.stage([persist(*large)], 1, bytes(2 << 20))
+
+
+def test_a_received_tree_whose_map_is_full(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.storage.snapshots.MAP_BYTES", 1 << 20)
+    target = SnapshotWriter(tmp_path / "tree.2")
+    with pytest.raises(DiskFull):
+        target.put([(b"key", bytes(2 << 20))], [])
+    target.abort()
+
+
+def test_an_entry_never_overwrites_one_that_the_log_did_not_know_of(open_log):
+    log = open_log()
+    log.write([persist(*ENTRIES)])
+    log._state.last_index = 2
+    with pytest.raises(DamagedLog, match="holds entries above its last, 2"):
+        log.stage([persist(ENTRIES[2])])
