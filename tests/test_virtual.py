@@ -3,6 +3,7 @@
 import random
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from coord.client.testing.chance import decided_by
@@ -76,6 +77,18 @@ async def test_a_stream_yields_all_its_data_before_its_end():
     stream.arrived(b"abc")
     stream.arrived(None)
     assert [await stream.receive_some(2) for _ in range(3)] == [b"ab", b"c", b""]
+
+
+async def test_a_closed_stream_neither_sends_nor_receives():
+    stream, sent = ClientStream(), []
+    stream.up = SimpleNamespace(send=sent.append)
+    stream.arrived(b"abc")
+    await stream.aclose()
+    with pytest.raises(trio.ClosedResourceError):
+        await stream.send_all(b"d")
+    with pytest.raises(trio.ClosedResourceError):
+        await stream.receive_some()
+    assert sent == [None]
 
 
 def test_of_two_established_leaders_the_later_one_counts():

@@ -249,3 +249,24 @@ async def test_whose_ensemble_was_replaced_by_an_empty_one_goes_on_in_a_new_sess
                 with pytest.raises(client.SessionChanged):
                     await held.client.create("/a")
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("chroot", "path"), [("", "/app/a"), ("/other", "/other/a")])
+async def test_a_programs_config_keeps_all_but_its_hosts(servers, chroot, path):
+    config = client.ClientConfig("production:2181/app", session_timeout=7)
+    async with servers.connect() as root, servers.connect(config=config, chroot=chroot) as zk:
+        await root.create(path, b"here", makepath=True)
+        assert ((await zk.get("/a")).data, zk.session.timeout) == (b"here", 7)
+
+
+async def test_a_replica_that_runs_cannot_be_started(servers):
+    with pytest.raises(ValueError, match="replica 1 runs already"):
+        servers.start(1)
+
+
+async def test_a_link_that_a_replica_closes_ends_at_both_ends_and_is_dialed_again(servers):
+    ends = servers._world._ends
+    here, there = ends[2, 1], ends[1, 2]
+    here.close()
+    await trio.sleep(1)
+    assert [each.is_open for each in (here, there, ends[2, 1], ends[1, 2])] == [0, 0, 1, 1]

@@ -194,6 +194,9 @@ def test_spaces_order_and_needless_brackets_do_not_matter(text, copied):
         ("hierarchical [1,2] [3,4] members=3", "members=3 must be between 1 and the weight"),
         ("hierarchical", "hierarchical needs groups"),
         ("replication=1*2 election=3*4", "{3, 4} and replication quorum {1, 2} miss each other"),
+        ("hierarchical [1,2] [3,4] rows=1", "takes groups= and members="),
+        ("hierarchical [1,2] [3,4] groups=1 groups=1", "takes groups= and members="),
+        ("replication=256", "replica 256 is not among the voters"),
         ("replication=1*5", "replica 5 is not among the voters (1, 2, 3, 4)"),
         ("replication=1+", "is expected, not the end"),
         ("replication=(1+2", "')' is expected, not the end"),
@@ -279,3 +282,13 @@ def test_a_weighted_system_keeps_its_fast_quorums_in_its_text():
 def test_every_part_of_every_side_is_checked(text, cause):
     with pytest.raises(QuorumError, match=cause):
         parse(text, (1, 2, 3, 4))
+
+
+def test_a_counting_system_needs_a_voter():
+    with pytest.raises(QuorumError, match="at least one voter"):
+        Counting((), election=1, replication=1)
+
+
+def test_too_many_fast_quorums_are_refused_unchecked():
+    others = ",".join(map(str, range(1, 15)))
+    assert "too many quorums" in refusal(15, f"replication=15 fast=15*choose(7,{others})")

@@ -66,6 +66,9 @@ def test_replicas_of_one_class_can_stand_for_each_other(system):
 def test_a_system_of_the_largest_size_has_figures_unless_too_many_replicas_differ():
     with pytest.raises(TooLargeError):
         figures(f"weighted {' '.join(f'{each}={each}' for each in range(1, 40))} R=300", 39)
+    groups = [",".join(map(str, range(first, first + 7))) for first in range(1, 36, 7)]
+    with pytest.raises(TooLargeError):  # five classes, and 8 ** 5 states
+        figures(f"hierarchical [{'] ['.join(groups)}]", 35)
     assert figures("majority", 255).replication.resilience == 127
 
 
