@@ -12,11 +12,11 @@ import attrs
 from coord import jute
 from coord.client.calls import Calls
 from coord.client.connection import Decode, Pending
-from coord.client.errors import BLOCK_ENDED, LockLost, SessionChanged, refusal
+from coord.client.errors import BLOCK_ENDED, LockLost, refusal
 from coord.client.session import Session
 from coord.client.transactions import Guard
 from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NoNode, SessionExpired
+from coord.wire.errors import BadVersion, NoNode
 from coord.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import OpCode
 from coord.wire.requests import Create2Reply, CreateReply, ErrorReply, ExistsRequest
@@ -82,12 +82,7 @@ class PinnedCalls(Calls):
     ) -> Any:
         if self.guard.is_over() and self.session.ended is None:
             raise self.lost(BLOCK_ENDED)
-        try:
-            return await send(opcode, request, self.session, decode)
-        except SessionChanged:
-            raise
-        except SessionExpired as error:
-            raise SessionChanged(f"session {self.session.id:#x}", *error.args) from error
+        return await send(opcode, request, self.session, decode)
 
     async def _answer(self, opcode: OpCode, request: Any, result: MultiResult) -> Any:
         reply = result.reply

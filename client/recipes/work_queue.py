@@ -471,7 +471,7 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
             raise
         except Exception:
             with suppress(LockLost, ZooKeeperError, ClientClosed):
-                await held._fail()  # noqa: SLF001  (else whoever claims it next does it)
+                await held._fail()  # noqa: SLF001  (if this fails, the next worker does it)
             raise
         if not held.is_finished:
             await held.settle()

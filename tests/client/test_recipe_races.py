@@ -15,6 +15,7 @@ from coord.client import mirror
 from coord.client.feed import READS_MIN
 from coord.client.recipes import lease_holder, strays
 from coord.client.recipes.membership import HealthCheck
+from coord.client.session import DRIFT, MARGIN
 from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
 from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
@@ -163,6 +164,23 @@ async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fak
         assert await heir.get_ephemerals() == []
 
 
+async def test_an_heir_waits_anew_after_a_lost_connection(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = attrs.evolve(killed.export_session(), timeout=30)
+        with pytest.raises(ZeroDivisionError):
+            async with killed.lock("/x"):
+                leave(fake)
+                raise ZeroDivisionError
+    fake.down = set()
+    async with fake.connect(session=exported) as heir:
+        await trio.sleep(20)
+        fake.cut()
+        await trio.sleep(29)
+        assert await heir.get_ephemerals() != []
+        await trio.sleep(5)
+        assert await heir.get_ephemerals() == []
+
+
 async def test_a_stored_fence_sees_a_token_that_its_server_has_yet_to_apply(fake, zk):
     await zk.fence("/f").admit(5)
     fake.before(OpCode.SYNC, partial(fake.tree.put, "/f", b"9"))
@@ -198,6 +216,31 @@ async def test_a_contender_waits_a_second_longer_than_a_term_lasts(fake, zk):
     began = trio.current_time()
     async with zk.lease("/x", 60):
         assert trio.current_time() - began == pytest.approx(7, abs=0.1)
+
+
+async def test_a_lease_ends_for_its_holder_before_its_time(zk):
+    async with zk.lease("/x", 60) as lease:
+        assert lease.seconds_left() == pytest.approx(60 * (1 - DRIFT - MARGIN))
+
+
+async def test_a_renewal_during_the_wait_counts_as_new_whatever_the_servers_clock_says(fake, zk):
+    async def renew_and_jump():
+        await trio.sleep(3)
+        fake.tree.put("/x/term-theirs", b"6\n")
+        fake.tree.pass_time(100)
+
+    now_ms = fake.tree.now_ms()
+    fake.tree.now_ms = lambda: now_ms
+    fake.tree.put("/x", b"term-theirs")
+    fake.tree.put("/x/term-theirs", b"6\n")
+    fake.start_soon(renew_and_jump)
+    assert await is_waited_for(zk.lease("/x", 60), 9)
+
+
+async def test_a_release_goes_on_when_kazoo_has_just_deleted_the_lease_holder(fake, zk):
+    async with zk.lease("/x", 60):
+        fake.before(OpCode.MULTI, partial(fake.tree.delete, "/x/lease_holder"))
+    assert (fake.tree["/x"].data, fake.tree.names("/x")) == (b"", ["clock"])
 
 
 async def test_a_holder_notices_a_suspension_within_a_second(fake, sleeper, suspensions):
@@ -247,6 +290,12 @@ async def test_a_kept_znode_stays_when_another_has_written_the_same_data(fake, z
     async with zk.keep("/x", b"same"):
         fake.tree.put("/x", b"same")
     assert fake.tree["/x"].data == b"same"
+
+
+async def test_a_kept_znode_stays_when_another_writes_it_just_before_its_delete(fake, zk):
+    async with zk.keep("/k", b"ours"):
+        fake.before(OpCode.DELETE, partial(fake.tree.put, "/k", b"theirs"))
+    assert fake.tree["/k"].data == b"theirs"
 
 
 async def test_a_kept_znode_goes_though_its_last_write_was_cancelled(fake, zk):
@@ -322,6 +371,20 @@ async def test_a_term_keeps_its_value_when_the_write_is_refused(fake, zk):
         assert term.value == b"old"
 
 
+async def test_a_leader_whose_znode_goes_as_it_names_a_successor_loses_its_term(fake, zk):
+    await zk.create("/e")
+    with pytest.raises(client.LockLost, match="deleted") as lost:
+        async with zk.lead("/e") as term:
+            await until_quiet()
+            (own,) = contenders(fake, "/e")
+            fake.tree.put("/e/next__lock__0000000099", b"next")
+            fake.before(OpCode.MULTI, partial(fake.tree.delete, f"/e/{own}"))
+            fake.before(OpCode.MULTI, partial(fake.tree.delete, "/e/next__lock__0000000099"))
+            with trio.CancelScope(shield=True):
+                await term.resign_to(b"next")
+    assert isinstance(lost.value.__cause__, client.LockLost), "it does not try again"
+
+
 async def test_an_observer_that_is_cancelled_while_it_reads_sees_the_leader_later(fake, zk, other):
     async with zk.observe("/svc") as leaders:
         assert await anext(leaders) is None
@@ -355,6 +418,15 @@ async def test_after_a_lost_request_the_claim_of_another_worker_is_not_ours(fake
     (name,) = fake.tree.names("/q/entries/0000000001")
     fake.drop_request(OpCode.MULTI, partial(fake.tree.put, f"/q/taken/{name}", b"theirs", STRANGER))
     assert await is_taken(zk.queue("/q").claim(wait=False))
+
+
+async def test_a_claim_whose_reply_was_lost_has_its_token(fake, zk):
+    queue = zk.queue("/q")
+    await queue.put(b"")
+    (name,) = fake.tree.names("/q/entries/0000000001")
+    fake.drop_reply(OpCode.MULTI)
+    async with queue.claim() as claim:
+        assert (claim.token, claim.attempt) == (fake.tree[f"/q/taken/{name}"].czxid, 1)
 
 
 def test_a_guard_remembers_only_the_latest_sessions_of_go():
@@ -434,6 +506,17 @@ async def test_an_ejection_lasts_64_times_the_first_at_most(zk):
         assert web.is_ejected(instance)
         await trio.sleep(0.2)
         assert not web.is_ejected(instance)
+
+
+async def test_a_new_process_under_an_old_name_is_not_ejected(fake, zk):
+    await zk.create("/s/a", client.Instance("a:1").encode(), makepath=True)
+    async with zk.discover("/s", eject_after=1) as service:
+        service.failed(service.pick())
+        async with zk.transaction() as both:
+            both.delete("/s/a")
+            both.create("/s/a", client.Instance("a:1").encode())
+        await until_quiet()
+        assert not service.is_ejected(service.pick())
 
 
 async def test_a_block_that_fails_no_longer_counts_as_a_use(zk):
