@@ -15,6 +15,7 @@ from coord.duration import seconds_of
 from coord.frozen import frozen
 from coord.location import located
 from coord.quorums import QuorumError, excerpt, parse
+from coord.quorums.text import ignored_size
 from coord.replica.local_sessions import MODES
 from coord.replica.origin import REQUEST_BYTES_MAX
 from coord.sasl import NAMES, KeytabError, logins
@@ -397,7 +398,10 @@ def structure(raw: dict[str, Any]) -> Config:
     faults = faults or list(_contradictions(config))
     if faults:
         raise ConfigError(faults)
-    return attrs.evolve(config, quorums=parse(config.quorums, config.voters).text)
+    quorums = parse(config.quorums, config.voters).text
+    if ignored := ignored_size(config.quorums):
+        LOG.warning("quorums = %s is read as %r: %s", excerpt(config.quorums), quorums, ignored)
+    return attrs.evolve(config, quorums=quorums)
 
 
 def _contradictions(config: Config) -> Iterator[str]:

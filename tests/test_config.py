@@ -226,3 +226,21 @@ def test_the_longest_session_timeout_is_never_below_the_shortest(tmp_path, line,
 def test_a_value_that_is_only_nearly_right_is_refused(tmp_path, line):
     (fault,) = faults_of(tmp_path, f"{line}\n{GOOD}")
     assert fault.startswith(f"{line.split()[0]}: ")
+
+
+@pytest.mark.parametrize(
+    ("written", "meant", "warned"),
+    [
+        ("simple L=2 RF=2", "simple L=2 R=1", "RF="),
+        ("simple LR = 1 R=2", "simple L=1 R=2", "LR="),
+        ("weighted 1=1 2=1 L=2 LRF=2", "weighted 1=1 2=1 L=2 R=1", "LRF="),
+        ("simple L=2 R=2 F=2", "simple L=2 R=2 F=2", ""),
+    ],
+)
+def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
+    tmp_path, caplog, written, meant, warned
+):
+    assert loaded(tmp_path, GOOD.replace("majority", written)).quorums == meant
+    why = f"{warned} has no effect: the sizes are L=, R= and F="
+    expected = [f"quorums = {written!r} is read as {meant!r}: {why}"] if warned else []
+    assert caplog.messages == expected
