@@ -17,7 +17,7 @@ def decided_by(seed: int) -> Iterator[random.Random]:
 
     The states of `random` and of Trio's scheduler are restored at the end.
     """
-    scheduler: random.Random = trio_run._r  # noqa: SLF001 - Trio has no public way to its dice
+    scheduler: random.Random = trio_run._r  # noqa: SLF001 - Trio has no public way to seed it
     states = random.getstate(), scheduler.getstate()
     was_determined = trio_run._ALLOW_DETERMINISTIC_SCHEDULING  # noqa: SLF001
     _let_trio_sort_tasks(wanted=True)

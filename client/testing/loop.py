@@ -9,7 +9,6 @@ from typing import Any
 
 import trio
 
-from coord.virtual.ensemble import MemoryEnsemble, MemoryProcess
 from coord.virtual.timeline import Timeline
 
 
@@ -18,7 +17,7 @@ class Loop(Timeline):
 
     def __init__(self) -> None:
         super().__init__(units_per_second=1)
-        self._due: dict[int, MemoryProcess] = {}
+        self._due: dict[int, Callable[[], None]] = {}
         self._input = trio.Event()
         self._waiting = trio.lowlevel.ParkingLot()
 
@@ -41,9 +40,9 @@ class Loop(Timeline):
         super().at(time, action, *arguments)
         self._input.set()
 
-    def schedule_round(self, process: MemoryProcess) -> None:
+    def schedule_round(self, replica: int, run: Callable[[], None]) -> None:
         """Run a round when no event is due; of several replicas, the lowest id runs first."""
-        self._due[process.id] = process
+        self._due[replica] = run
         self._input.set()
 
     def pump(self) -> None:
@@ -54,7 +53,7 @@ class Loop(Timeline):
             elif self._due:
                 due, self._due = self._due, {}
                 for number in sorted(due):
-                    due[number].round()
+                    due[number]()
             else:
                 break
         self._waiting.unpark_all()
@@ -72,13 +71,3 @@ class Loop(Timeline):
         await trio.lowlevel.checkpoint()
         while not condition():
             await self._waiting.park()
-
-
-class LoopEnsemble(MemoryEnsemble):
-    """Replicas whose rounds a `Loop` runs."""
-
-    def schedule_round(self, process: MemoryProcess) -> None:
-        """Leave the order to the loop."""
-        loop = self.network.timeline
-        assert isinstance(loop, Loop)
-        loop.schedule_round(process)

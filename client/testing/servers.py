@@ -16,14 +16,14 @@ from coord.client.config import Hosts
 from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import Dialer, Kind, KitConnection, LoopNetwork, Mishap
-from coord.client.testing.loop import Loop, LoopEnsemble
+from coord.client.testing.loop import Loop
 from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.quorums import parse
 from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.virtual.ensemble import MemoryProcess
+from coord.virtual.ensemble import MemoryEnsemble, MemoryProcess
 from coord.virtual.network import Party
 from coord.wire.numbers import OpCode
 
@@ -68,7 +68,7 @@ class Ensemble:
             genesis=jute.encode(settings),
         )
         disk_ids = [chance.randrange(1, 1 << 62) for _ in ids]
-        self._world = LoopEnsemble(self.network, node, disk_ids, chance.randint)
+        self._world = MemoryEnsemble(self.network, node, disk_ids, chance.randint)
         self._dialers: dict[Client, Dialer] = {}
         self._dialers_made = 0
 

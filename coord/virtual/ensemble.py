@@ -24,7 +24,7 @@ TICK_MS: Final = 2000
 GATHER_MS: Final = 1
 """While a leader gathers writes, its next round comes after this time."""
 REDIAL_MS: Final = 100
-"""After a link was closed by one of its ends."""
+"""A link that one of its ends has closed is dialed again after this time."""
 EPOCH_MS: Final = 1_767_225_600_000
 """The time of day when the timeline shows 0: the first day of 2026."""
 
@@ -52,7 +52,7 @@ class MemoryProcess(VirtualProcess):
         self.is_up = True
         self.is_paused = self.is_due = self._is_writing = False
         self.flushes = 0
-        """Of its disk, where they take time."""
+        """How often its disk was flushed; counted only if flushes take time."""
         self.disk = disk = ensemble.disks[number]
         self._ensemble = ensemble
         self._timeline = ensemble.network.timeline
@@ -122,10 +122,10 @@ class MemoryProcess(VirtualProcess):
     def _wake(self) -> None:
         if self.is_up and not self.is_paused and not self.is_due:
             self.is_due = True
-            self._ensemble.schedule_round(self)
+            self._timeline.schedule_round(self.id, self.round)
 
     def _write(self) -> None:
-        """One flush makes durable all that has come together during the flush before."""
+        """Flush the waiting writes together, unless a flush is under way."""
         while self._unwritten and not self._is_writing:
             persists, self._unwritten = self._unwritten, []
             duration = self._ensemble.flush_duration()
@@ -193,11 +193,7 @@ class MemoryEnsemble:
         self.disks = {number: MemoryDisk(each) for number, each in enumerate(disk_ids, 1)}
         self.running: dict[int, MemoryProcess] = {}
         self._ends: dict[tuple[int, int], PipedLinkEnd] = {}
-        """By the replica that has the end, and its peer."""
-
-    def schedule_round(self, process: MemoryProcess) -> None:
-        """Run a round of a process after the events that are due now."""
-        self.network.timeline.after(0, process.round)
+        """The key is the replica that has the end, and its peer."""
 
     def flush_duration(self) -> float | None:
         """Return how long the next flush takes; None: it is over within the round."""

@@ -38,6 +38,10 @@ class Timeline:
         """Schedule a call in milliseconds, whatever the unit of this timeline."""
         self.after(delay_ms * self._units_per_second / 1000, action)
 
+    def schedule_round(self, replica: int, run: Callable[[], None]) -> None:  # noqa: ARG002
+        """Run a replica's round after the events that are due now."""
+        self.after(0, run)
+
     def run_next(self) -> None:
         """Advance to the next event and run it."""
         self.now, _, action, arguments = heappop(self._events)
