@@ -7,7 +7,7 @@ import click
 import trio
 
 from coord.cli.console import NOT_YET, warn
-from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option
+from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option, quorum_text
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     ReconfigClient,
@@ -132,7 +132,7 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
 
 
 @click.command(name="set")
-@click.argument("text")
+@click.argument("text", callback=quorum_text)
 @changing
 async def set_command(reconfig: ReconfigClient, text: str) -> None:
     """Change the ensemble's quorum system to TEXT while it serves.

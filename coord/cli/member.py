@@ -11,7 +11,15 @@ import click
 import trio
 
 from coord.cli.console import NOT_YET, compact_table, progress, table_console
-from coord.cli.options import REPLICA_ID, Decorator, combined, flag, json_option, parsed
+from coord.cli.options import (
+    REPLICA_ID,
+    Decorator,
+    combined,
+    flag,
+    json_option,
+    parsed,
+    quorum_text,
+)
 from coord.cli.reconfiguration import (
     ASK_AGAIN_S,
     OBSERVER,
@@ -84,7 +92,9 @@ def _ids(words: tuple[str, ...]) -> tuple[int, ...]:
     return tuple(dict.fromkeys(REPLICA_ID(each) for word in words for each in word.split(",")))
 
 
-_quorums = click.option("--quorums", default="", help="Also change the quorum system.")
+_quorums = click.option(
+    "--quorums", default="", callback=quorum_text, help="Also change the quorum system."
+)
 
 
 @click.group()

@@ -56,6 +56,15 @@ def parsed(parse: Callable[[Any], Any], default: object = None) -> Callable[...,
     return callback
 
 
+def quorum_text(_context: click.Context, _option: click.Parameter, text: str) -> str:
+    """Warn of a size without effect in a quorum system's text; an option's callback."""
+    from coord.quorums.text import ignored_size  # most commands need no quorums
+
+    if ignored := ignored_size(text):
+        click.echo(f"warning: {ignored}", err=True)
+    return text
+
+
 def epoch_ms(text: str) -> int:
     """Parse a time in the past, in UTC unless it names a zone."""
     try:

@@ -20,6 +20,7 @@ from coord.cli.options import (
     flag,
     json_option,
     option,
+    quorum_text,
 )
 from coord.cli.registers import outcome, print_scene, read_scene, table_record
 from coord.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
@@ -81,7 +82,7 @@ _assumption_options = combined(
 
 
 @quorum.command()
-@click.argument("text")
+@click.argument("text", callback=quorum_text)
 @_replicas
 @_assumption_options
 @json_option()
@@ -141,7 +142,7 @@ def plan_command(
 
 
 @quorum.command()
-@click.argument("text")
+@click.argument("text", callback=quorum_text)
 @_down(required=True)
 @_replicas
 @json_option()
@@ -197,8 +198,8 @@ def _delays_of(line: str, number: int) -> tuple[float, ...]:
 
 
 @quorum.command()
-@click.argument("old")
-@click.argument("new")
+@click.argument("old", callback=quorum_text)
+@click.argument("new", callback=quorum_text)
 @option(
     "--replicas",
     type=REPLICA_ID,

@@ -6,6 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.main import main
 from coord.cli.quorum import quorum, read_delays
 from tests.pages import page
 
@@ -178,3 +179,21 @@ def test_the_pages_delays_give_the_figures_that_stand_below_them(tmp_path):
         found = told("check", text, "--replicas", "5", "--delays", str(path))
         assert f"in {found['commit_wait']:.3g} ms" in sentence
         assert f"for {found['failover_wait']:.3g} ms" in sentence
+
+
+@pytest.mark.parametrize(
+    ("command", "exit_code"),
+    [
+        ("quorum check {}", 0),
+        ("quorum whatif {} --down 1", 0),
+        ("quorum migrate {} majority", 0),
+        ("quorum migrate majority {}", 0),
+        ("quorum set {} --hosts :", 2),
+        ("member remove 3 --quorums {} --hosts :", 2),
+    ],
+)
+def test_a_command_warns_of_a_size_that_has_no_effect(command, exit_code):
+    for size, is_warned in (("RF", True), ("R", False)):
+        done = CliRunner().invoke(main, command.format(f"'simple L=2 {size}=2'"))
+        assert done.exit_code == exit_code, done.output
+        assert ("warning: RF= has no effect" in done.output) is is_warned
