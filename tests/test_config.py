@@ -99,6 +99,12 @@ def test_who_writes_the_replicas_otherwise_is_told_how(tmp_path, members):
         ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
         ('digest_algorithm = "MD2"', "digest_algorithm: 'MD2' is none of SHA-1, SHA3-256, "),
         ('require_auth = ["ip"]', '\'ip\' is none of "sasl", "digest", "x509"'),
+        ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is the address of something else"),
+        ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is the address of something else"),
+        ('four_letter_words = ["*", "ruok", "rock"]', "there is no 'rock'"),
+        ('sasl_users = "bob"', "sasl_users: is not a table"),
+        ('sasl_users = {bob = 1, eve = "x"}', "sasl_users.[bob]: 1 is not a string"),
+        ('sasl_keytab = "/nowhere"', "sasl_keytab: "),
         ('sasl_names = "bob"', "= 'bob' is none of \"name/host@REALM\", "),
     ],
 )
@@ -244,3 +250,8 @@ def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
     why = f"{warned} has no effect: the sizes are L=, R= and F="
     expected = [f"quorums = {written!r} is read as {meant!r}: {why}"] if warned else []
     assert caplog.messages == expected
+
+
+def test_an_ensemble_needs_a_voter(tmp_path):
+    observers = GOOD.replace('client = "127', 'role = "observer"\nclient = "127')
+    assert faults_of(tmp_path, observers) == ['replicas: none is a "voter"; at least one must be']

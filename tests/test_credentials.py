@@ -5,10 +5,11 @@ import ssl
 import time
 from base64 import b64decode
 from datetime import UTC, datetime, timedelta
+from itertools import count
 
 import pytest
 
-from coord import credentials
+from coord import credentials, pem
 from coord.pem import Renewed
 from tests.certificates import LONG_AGO, Authority
 from tests.episodes import twice
@@ -182,3 +183,23 @@ def test_a_certificate_of_ten_days_is_named_only_in_its_last_fifth(tmp_path):
     own = files(tmp_path, "replica replica ")
     found = [credentials.trouble(own, now.timestamp() + days * 86400) for days in (6.9, 7.1)]
     assert [bool(each) for each in found] == [False, True]
+
+
+def test_on_request_unchanged_files_are_read_again_once(tmp_path):
+    reads = count()
+    kept = Renewed([tmp_path], reads.__next__, pytest.fail)
+    assert kept.newest == 0
+    pem.read_anew()
+    assert kept.newest == kept.newest == 1
+
+
+def test_openssls_own_reason_is_passed_on(folder, monkeypatch):
+    def refuse(*_arguments):
+        raise error
+
+    error = ssl.SSLError()
+    error.reason = "EE_KEY_TOO_SMALL"
+    for module in (credentials, pem):  # then the second look at the files finds the fault too
+        monkeypatch.setattr(module, "load_identity", refuse)
+        with pytest.raises(credentials.CredentialError, match=r"good\.pem: ee key too small$"):
+            credentials.contexts(files(folder, "good good"))

@@ -134,3 +134,12 @@ def test_the_file_is_written_until_that_succeeds_and_then_only_for_other_address
     (folder / ADDRESSES).unlink()
     assert look("10.0.0.2", "10.0.0.1") == {}
     assert look("10.0.0.3") == {"zk": ("10.0.0.3",)}
+
+
+def test_without_a_thread_left_the_caller_looks_up_itself(dns, monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        assert names.look_up_blocking("zk") == ("10.0.0.1",)

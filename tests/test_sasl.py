@@ -1,8 +1,11 @@
 """Logging in by SASL: a client of pure-sasl, which kazoo uses, and what is no login."""
 
+import sys
+from types import SimpleNamespace
+
 import pytest
 
-from coord.sasl import NAMES, DigestLogin, named
+from coord.sasl import NAMES, UNPROTECTED, DigestLogin, KeytabError, TicketLogin, logins, named
 from coord.wire import digest_md5
 from coord.wire.errors import AuthFailed
 
@@ -59,3 +62,42 @@ def test_who_does_not_prove_a_password_is_refused(answer, reason):
     challenge, _ = login.step(b"")
     with pytest.raises(AuthFailed, match=reason):
         login.step(answer(challenge))
+
+
+class RefusedTicketError(Exception):
+    pass
+
+
+class AcceptingContext:
+    """Stands for GSSAPI: it accepts one ticket, and wraps a message by leaving it as it is."""
+
+    complete, initiator_name = False, "bob/host@REALM"
+
+    def step(self, token):
+        if token != b"ticket":
+            raise RefusedTicketError("Major (1): failure, Minor (2): it has expired")
+        self.complete = True
+        return b"proof"
+
+    def wrap(self, message, **_options):
+        return SimpleNamespace(message=message)
+
+    unwrap = wrap
+
+
+def test_a_ticket_needs_to_be_valid_and_to_ask_for_no_security_layer(monkeypatch):
+    errors = SimpleNamespace(GSSError=RefusedTicketError)
+    monkeypatch.setitem(sys.modules, "gssapi", SimpleNamespace(exceptions=errors))
+    login = TicketLogin(AcceptingContext(), "name@REALM")
+    with pytest.raises(AuthFailed, match="a ticket that is refused: it has expired"):
+        login.step(b"old")
+    assert [login.step(b"ticket"), login.step(b"")] == [(b"proof", None), (UNPROTECTED, None)]
+    with pytest.raises(AuthFailed, match="use TLS"):
+        login.step(b"\x04\0\0\0")
+    assert login.step(b"\x01\0\1\0bob") == (None, "bob@REALM")
+
+
+def test_a_keytab_without_the_library_says_what_to_install(monkeypatch, tmp_path):
+    monkeypatch.setitem(sys.modules, "gssapi", None)
+    with pytest.raises(KeytabError, match="pip install gssapi"):
+        logins({}, tmp_path / "keytab")

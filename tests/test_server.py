@@ -6,6 +6,7 @@ import socket
 import sys
 import threading
 from contextlib import closing, nullcontext
+from functools import partial
 from types import SimpleNamespace
 
 import attrs
@@ -19,10 +20,14 @@ from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, Remov
 from coord.replica.origin import OvertakenError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
 from coord.state.genesis import NewerReleaseError
+from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
-from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DiskFull
+from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
 from coord.storage.storage import Storage
+from coord.tasks.admin import only_metrics
+from coord.tasks.console_site import AdminSite
 from coord.tasks.service_manager import ServiceManager
+from coord.wire.address import Address
 from tests.ensemble.processes import reserve_ports
 from tests.storage.test_backups import config
 
@@ -89,7 +94,7 @@ def assert_released(file):
 async def test_a_signal_ends_a_replica_and_releases_all_that_it_held(starts, tmp_path, caplog):
     admin, metrics = (f"127.0.0.1:{port}" for port in reserve_ports(2))
     file = loopback(tmp_path, 3, admin_address=admin, metrics_address=metrics)
-    caplog.set_level("INFO")
+    caplog.set_level("INFO", logger="coord.server")
     await starts.run(file)
     assert (starts.suspects_log, caplog.messages[-1]) == ([False], "ending: SIGTERM")
     assert_released(file)
@@ -212,6 +217,45 @@ async def test_a_signal_ends_the_wait_for_an_ensemble_to_join(starts, tmp_path):
     assert_released(file)
 
 
+async def test_a_signal_ends_the_wait_for_an_address_after_the_doubts_are_logged(
+    starts, tmp_path, monkeypatch, caplog
+):
+    async def await_places(*_arguments):
+        starts.signal.send_nowait(signal.SIGTERM)
+        await trio.sleep_forever()
+
+    monkeypatch.setattr("coord.tasks.lifecycle.await_places", await_places)
+    file = loopback(tmp_path, super_digest="super:secret")
+    await starts.run(file)
+    assert (starts.suspects_log, caplog.messages) == ([], file.doubts)
+
+
+@pytest.mark.parametrize(
+    ("fault", "kind", "text"),
+    [
+        (DataFolderError("in use"), StartError, "^in use$"),
+        (DamagedEntry(5), StopError, "no other voter can send it: `coord rescue .*data`"),
+        (DamagedLog("a bad page"), StopError, "counts as a lost disk"),
+    ],
+)
+async def test_a_folder_that_cannot_be_opened_is_explained(starts, tmp_path, fault, kind, text):
+    def refuse(*_arguments, **_options):
+        raise fault
+
+    server.Storage.open = refuse
+    with pytest.raises(kind, match=text):
+        await starts.run(loopback(tmp_path))
+
+
+@pytest.mark.parametrize("count", [1, 3])
+async def test_only_a_replica_that_is_alone_in_its_file_may_found_anew(
+    starts, tmp_path, monkeypatch, caplog, count
+):
+    monkeypatch.setattr(server, "rescue_last_disk", lambda _folder: "/kept")
+    await starts.run(loopback(tmp_path, count))
+    assert ("the old data are kept in /kept" in caplog.text) == (count == 1)
+
+
 @pytest.fixture
 def built(tmp_path, request):
     """A server that does not listen."""
@@ -253,3 +297,24 @@ def test_what_only_the_server_knows_is_in_its_answers(built):
 
 def told(built, word):
     return set(built.answer_command(word).decode().splitlines())
+
+
+async def test_the_admin_site_resets_only_for_a_get_and_contains_a_failing_chore(built, caplog):
+    address = Address("127.0.0.1", reserve_ports(1)[0])
+    file = attrs.evolve(built.config, admin_address=address)
+    listeners = SimpleNamespace(client_context=None)
+    site = AdminSite(file, built._monitoring, built._poller, listeners, built)
+    site.admin._listeners[0].socket.close()
+    latency = built.replica.clients.latency
+    latency.add(5)
+    for is_probe in (True, False):
+        await site._answer(AdminRequest("/commands/srst", is_probe=is_probe))
+        assert latency.recent().count == is_probe
+    assert (await site._answer(AdminRequest("/console"))).body.lower().startswith(b"<!doctype")
+    assert site._contained(lambda: 1 / 0) > 0
+    assert "ZeroDivisionError" in caplog.text
+
+
+def test_the_metrics_address_has_only_metrics(built):
+    ask = partial(only_metrics, built._monitoring.status)
+    assert [ask(AdminRequest(path)).status for path in ("/metrics", "/commands")] == [200, 404]

@@ -121,6 +121,9 @@ def test_a_server_alone_needs_no_number(read, own):
         ("admin.serverPort=8081\nadmin.portUnification=true", "admin_address", Address("::", 8081)),
         ("DigestAuthenticationProvider.enabled=true", "id", 2),
         ("admin.serverAddress=127.0.0.1", "admin_address", Address("127.0.0.1", 8080)),
+        ("quorumListenOnAllIPs=true", "peer_address", Address("::", 2888)),
+        ("quorumListenOnAllIPs=false", "peer_address", None),
+        ("tickTime=25\\\n  00", "tick_ms", 2500),
         ("weight.1=3", "quorums", "weighted 1=3 2=1 3=1 L=3 R=3"),
         ("group.1=1:2\ngroup.2=3", "quorums", "hierarchical [1,2] [3]"),
         ("group.1=1:2:3\nweight.2=2", "quorums", "hierarchical [1,2=2,3]"),
@@ -217,3 +220,15 @@ def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_conti
     servers = "".join(f"server.{n}=h{n}:1:2\nweight.{n}=2\n" for n in (1, 2))
     settings = ZooCfg(f"# C:\\zk\\\ndataDir=/nowhere\n{servers}").settings
     assert (settings["data_dir"], settings["quorums"]) == ("/nowhere", "weighted 1=2 2=2 L=3 R=3")
+
+
+@pytest.mark.parametrize(
+    ("line", "own", "fault"),
+    [
+        ("maxClientCnxns=many", "2", "maxClientCnxns = 'many' is no number"),
+        ("", "two", "myid: 'two' is no number of a server"),
+    ],
+)
+def test_what_is_no_number_is_named(read, line, own, fault):
+    with pytest.raises(ConfigError, match=fault):
+        read(CLASSIC + line, own)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.status.diagnosis import DISK_FULL, NOT_SERVING, VOTE_LOST, WELL, diagnose
+from coord.status.diagnosis import DISK_FULL, NOT_SERVING, VOTE_LOST, WELL, diagnose, remarks
 
 DOWN = {"address": "", "fault": "Connection refused"}
 SECOND_DOWN = DOWN | {"address": "c2:2181"}
@@ -133,3 +133,9 @@ def test_a_stopped_member_under_another_name_is_not_taken_for_a_former_one(told)
     said = "\n".join(diagnose([*rows, DOWN | {"address": "10.0.0.2:2181"}]).findings)
     assert "may be one of theirs" in said
     assert "Take a former" not in said
+
+
+def test_a_replica_that_is_not_compiled_is_remarked_on():
+    row = replica(1, not_compiled="no gcc", warning_1="a warning")
+    slower = "c1:2181 is slower than it could be, for it is not compiled: no gcc"
+    assert list(remarks(row, [row])) == [slower, "c1:2181: a warning"]

@@ -1,5 +1,7 @@
 """What the log tells of an ensemble: the lines that an operator reads, and no others."""
 
+from types import SimpleNamespace
+
 import attrs
 import pytest
 
@@ -306,3 +308,33 @@ def test_omitted_changes_are_counted_in_one_line_only():
             *map(str, range(10)),
             "12 (3 earlier changes omitted)",
         ]
+
+
+@pytest.mark.parametrize(
+    ("leader", "established", "quiet_ms", "why"),
+    [
+        (2, False, 0, "too few replicas answer replica 2, which led"),
+        (None, False, 0, "replica 2, which led, does not answer"),
+        (3, True, 1000, "replica 2, which led, does not answer"),
+        (3, True, 999, "others did not hear replica 2, which led"),
+    ],
+)
+def test_the_end_of_a_leader_is_explained_by_what_this_replica_saw(
+    three, leader, established, quiet_ms, why
+):
+    log = EventLog(three[1].replica)
+    node = SimpleNamespace(handed_over=0, leader=leader, established=established)
+    links = SimpleNamespace(ready={2: SimpleNamespace(heard_ms=log._now_ms - quiet_ms)})
+    log._replica = SimpleNamespace(id=1, node=node, links=links)
+    assert log._end_of(2, 1) == Line(WARNING, f"an election begins: {why}")
+
+
+def test_replicas_that_answer_but_elect_nobody_are_an_error_after_ten_timeouts(quiet):
+    error = (ERROR, "writes stop: enough replicas are connected, but none is elected")
+    one, other = quiet.followers
+    with quiet.stuck_disk(one), quiet.stuck_disk(other):
+        quiet.stop(quiet.leader)
+        quiet.run(9000)
+        assert error not in quiet.news(one)
+        quiet.run(3000)
+        assert quiet.news(one) == [error]

@@ -21,6 +21,7 @@ from coord.state.permissions import SUPER
 from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
 from coord.storage.catch_up import write_checkpoint
+from coord.storage.errors import TransferExpired
 from coord.storage.rehearsal import note_rehearsal
 from coord.tasks.backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.tasks.checkpointer import Checkpointer
@@ -461,3 +462,16 @@ async def test_a_followed_backup_that_returns_gets_the_full_time_and_keeps_its_r
         await trio.sleep(2 * DATA_WITHIN_S)
         assert not backups.entries(1).entries
     assert backups.rehearsed_s == 77
+
+
+async def test_a_backup_that_had_to_give_up_the_tree_ends_and_frees_the_log(replica):
+    def expire():
+        raise TransferExpired("the file has grown")
+        yield
+
+    checkpointer, lines = ManualCheckpointer(replica), []
+    checkpointer.tell, checkpointer.backup = lines.append, lambda *_: expire()
+    grant(replica.server.machine, backups=LiveBackups(checkpointer))
+    with pytest.raises(BadArguments):
+        ask(replica, 0)
+    assert (lines, checkpointer.needed) == (["a backup has ended: the file has grown"], (0, 0))

@@ -6,7 +6,9 @@ import pytest
 
 from coord.consensus.log import LogPosition, position_after
 from coord.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.replica.transfers import TransferBrokenError
 from coord.storage.catch_up import write_checkpoint
+from coord.storage.errors import TransferExpired
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
 from coord.tasks import log_retention as module
@@ -233,3 +235,48 @@ def test_the_exception_of_a_job_is_raised_in_the_loop():
             with pytest.raises(ZeroDivisionError):
                 poller.serve(poller.wait(30))
             assert not writer.busy
+
+
+def test_without_a_tree_nothing_is_trimmed_checkpointed_or_sent(held):
+    for _ in range(3):
+        apply(held, module.LOG_KEPT_BYTES)
+    finish(held)
+    assert held.trim_to()
+    held._storage.lacks_tree = True
+    apply(held, CHECKPOINT_BYTES + 1)
+    held.log_is_durable(held.applied_index)
+    assert (held.trim_to(), held.export(1), held.backup(1, None)) == (0, None, None)
+    assert not advance(held)
+
+
+def test_a_commit_that_ends_after_its_checkpoint_was_aborted_changes_nothing(held):
+    apply(held, CHECKPOINT_BYTES + 1)
+    held.log_is_durable(1)
+    assert advance(held)
+    _commit, committed = held._writer.pop()
+    held.stop()
+    committed(None)
+    assert not held._is_filling
+
+
+def test_a_snapshot_that_had_to_give_up_the_tree_restarts(held, monkeypatch):
+    def expire():
+        raise TransferExpired("the file has grown")
+        yield
+
+    lines = []
+    held.tell = lines.append
+    apply(held, CHECKPOINT_BYTES + 1)
+    finish(held)
+    with closing(held.export(1)) as snapshot, monkeypatch.context() as patch:
+        patch.setattr(snapshot, "_export", expire())
+        with pytest.raises(TransferBrokenError):
+            snapshot.next_chunk()
+    assert lines == ["a snapshot to another replica restarts: the file has grown"]
+
+
+def test_a_received_tree_that_is_not_needed_is_removed(held, tmp_path):
+    name, target = held._storage.begin_import()
+    target.finish(Checkpoint(LogPosition(50, 1, 7)))
+    held.discard(name)
+    assert folders(tmp_path) == ["tree.1"]

@@ -2,8 +2,10 @@
 
 import json
 import math
+import socket
 import sys
 from base64 import b64encode
+from contextlib import ExitStack, closing
 from functools import partial
 from types import SimpleNamespace
 
@@ -20,12 +22,14 @@ from coord.status.admin_pages import JSON, AdminRequest
 from coord.tasks import console_edits
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.console_edits import ConsoleEdits, ConsoleSession, PostedEdit
+from coord.tasks.console_job import history
 from coord.tasks.console_site import editing_rules
 from coord.tasks.poller import Poller
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest, DeleteRequest
 from tests.console.test_pages import console
+from tests.history.folders import FollowedNight
 from tests.replica.ensemble import ServedEnsemble
 from tests.storage.test_backups import config
 
@@ -246,6 +250,15 @@ async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
     assert await editor.refusal("history") == "404 this replica's file names no console_history"
 
 
+async def test_a_session_that_the_replica_closes_writes_nothing(editor):
+    def hang_up(sock, _address):
+        stack.enter_context(sock).shutdown(socket.SHUT_WR)
+
+    editor.edits = ConsoleEdits(editor.console, hang_up, None)
+    with ExitStack() as stack:
+        assert (await editor.refusal("delete")).endswith("no leader; nothing was written")
+
+
 async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock, monkeypatch):
     monkeypatch.setattr(sys, "executable", "/nowhere/python")
     autojump_clock.autojump_threshold, turn = math.inf, trio.Semaphore(1)
@@ -255,3 +268,14 @@ async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock
     async with turn:
         with pytest.raises(NotShownError, match="that takes over 50 s"):
             await console_edits._run({}, turn)
+
+
+def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("set /app a; setacl /app :1")
+        events = history(str(night.folder), "/app", [["world", "anyone"]], None)["events"]
+    assert [each["difference"] for each in events[:2]] == [
+        ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
+        ["- 0", "+ a"],
+    ]

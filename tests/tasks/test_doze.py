@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from coord.tasks.readiness import Doze
+from coord.tasks.readiness import TURN_S, Doze, descriptor_of_trio, seconds_free
 
 FOR_EVER_MS = 600_000
 
@@ -67,3 +67,21 @@ async def test_a_task_that_has_yet_to_run_in_this_turn_is_not_kept_waiting(pair)
         nursery.start_soon(look)
         nursery.start_soon(look)
     assert answers == [False, True]
+
+
+async def test_with_another_trio_it_waits_briefly_and_not_while_a_task_can_run(
+    monkeypatch, nursery, mock_clock
+):
+    def free_s():
+        with monkeypatch.context() as patch:
+            patch.setattr(trio.lowlevel, "current_task", object)
+            assert descriptor_of_trio() is None
+            return seconds_free()
+
+    await trio.testing.wait_all_tasks_blocked()
+    assert free_s() == TURN_S
+    with trio.move_on_after(TURN_S / 2):
+        assert free_s() == TURN_S / 2
+        await trio.lowlevel.checkpoint()
+    nursery.start_soon(trio.lowlevel.checkpoint)
+    assert free_s() == 0

@@ -5,8 +5,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from coord.tasks import lifecycle
 from coord.tasks.lifecycle import HAND_OVER_S, before_a_signal, hand_over
 from tests.ensemble.commands import run_python
+from tests.storage.test_backups import config
 
 
 @pytest.mark.parametrize(("wait_s", "told"), [(0, []), (1.5, ["waiting"])])
@@ -70,3 +72,17 @@ trio.run(server.warm_up)
 print(before > 10, left())
 """
     assert run_python("-c", program).split() == ["True", "0"]
+
+
+@pytest.mark.parametrize(("began_empty", "reason"), [(False, ""), (True, "no gcc")])
+def test_a_start_names_an_empty_folder_and_a_failed_compilation(
+    tmp_path, monkeypatch, began_empty, reason
+):
+    monkeypatch.setattr(lifecycle, "NOT_COMPILED", reason)
+    monkeypatch.setattr(lifecycle, "doubts", lambda *_: ["a doubt"])
+    lines, warnings = [], []
+    lifecycle.log_start(config(tmp_path), lines.append, warnings.append, began_empty=began_empty)
+    assert lines[0].text.startswith(f"started, clients at host1:2181, data in {tmp_path}")
+    assert ("an empty folder" in lines[0].text) == began_empty
+    failure = ["this installation could not be compiled: no gcc"] * bool(reason)
+    assert [line.partition(".")[0] for line in warnings] == [*failure, "a doubt"]

@@ -384,3 +384,56 @@ async def test_a_mute_peer_that_answers_at_last_is_no_longer_counted_as_mute(tmp
     async with opened(2, tmp_path) as served, dialled(served):
         served.replica.links.mute.add(1)
         await served.serve_until(lambda: not served.replica.links.mute, 30)
+
+
+async def test_a_replica_that_was_alone_opens_its_peer_port_once_that_is_free(tmp_path):
+    ports = reserve_ports(4)
+    own = [{"id": 1, "peer": f"127.0.0.1:{ports[0]}", "client": f"127.0.0.1:{ports[1]}"}]
+    with socket.create_server(("127.0.0.1", ports[0])) as taken:
+        async with opened(1, tmp_path, ports=ports, replicas=own) as served:
+            served.listeners.follow_members()
+            taken.close()
+            for _ in range(2):
+                served.listeners.follow_members()
+            served.connect().close()
+            (warning,) = served.warnings
+    assert warning.startswith("peer: cannot listen on")
+
+
+@pytest.mark.parametrize("error", [OSError("gone"), KeyError("a bug")])
+async def test_an_error_in_a_handshake_closes_only_its_connection(tmp_path, error):
+    async def shake_hands(_sock, _address):
+        raise error
+
+    async with opened(1, tmp_path) as served:
+        with socket.socket() as sock:
+            await served.listeners._contained(shake_hands, sock, "10.0.0.1:999")
+            assert sock.fileno() == -1
+    assert served.warnings[0].startswith("could not accept 10.0.0.1: an internal error")
+
+
+@pytest.mark.parametrize("has_plain_port", [False, True])
+async def test_other_replicas_are_asked_over_tls_if_this_one_has_no_plain_port(
+    tmp_path, has_plain_port
+):
+    ports, keys = reserve_ports(5), keys_of(Authority(tmp_path).files("replica"))
+    keys["tls_client_address"] = f"127.0.0.1:{ports[4 if has_plain_port else 1]}"
+    async with opened(1, tmp_path, ports=ports[:4], **keys) as served:
+        assert (served.listeners.client_context() is None) == has_plain_port
+
+
+@pytest.mark.parametrize(("host", "is_warned"), [("localhost", True), ("127.0.0.1", False)])
+async def test_a_name_that_means_loopback_only_here_is_warned_of(
+    tmp_path, monkeypatch, host, is_warned
+):
+    async def is_hidden(_name, others):
+        return others == [served.config.replicas[1].peer]
+
+    monkeypatch.setattr("coord.tasks.listeners.is_hidden", is_hidden)
+    async with opened(1, tmp_path) as served:
+        own, other = served.config.replicas
+        own = attrs.evolve(own, peer=attrs.evolve(own.peer, host=host))
+        served.listeners._config = attrs.evolve(served.config, replicas=(own, other))
+        lines = []
+        await served.listeners._check_own_name(lines.append)
+    assert ["resolves only to loopback" in line for line in lines] == [True] * is_warned

@@ -111,3 +111,20 @@ async def test_a_replica_gets_tell_again_after_its_upgrade(nursery, mock_clock):
         answering.answers["tell"] = ROW
         mock_clock.jump(0.6 * module.TELL_AGAIN_S)
     assert answering.asked == ["tell", "mntr", "mntr", "tell"]
+
+
+async def test_a_replica_that_does_not_answer_in_time_has_a_fault(nursery, monkeypatch, mock_clock):
+    async def too_late(_stream):
+        mock_clock.jump(module.ANSWER_WITHIN_S)
+        await trio.sleep_forever()
+
+    neighbours = await neighbours_of(too_late, nursery)
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2]["fault"] == "no answer within 60 s"
+
+
+async def test_the_asking_connection_is_not_counted_as_a_client(nursery):
+    answering = Answering(tell=ROW + b"zk_num_alive_connections\t5\n")
+    neighbours = await neighbours_of(answering, nursery)
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2]["num_alive_connections"] == "4"

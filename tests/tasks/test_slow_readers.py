@@ -10,6 +10,7 @@ from coord.replica.links import Link
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.peer_links import LENGTH, PeerSocket
 from coord.tasks.poller import Poller
+from coord.tasks.readiness import BROKEN, READ
 from tests.episodes import twice
 from tests.replica.served import Served
 
@@ -74,3 +75,30 @@ def test_output_that_a_flush_causes_goes_out_in_the_same_round(ends):
     poller.mark(SimpleNamespace(flush=lambda: poller.mark(second)))
     poller.flush_all()
     assert flushed == [2]
+
+
+@pytest.mark.parametrize("end", ["broken while paused", "gone", "reads nothing"])
+def test_a_client_that_cannot_be_written_to_is_closed(ends, end):
+    poller, ours, theirs = ends
+    clients = Served().clients
+    transport = ClientSocket(poller, clients, ours, "client:1")
+    connection = transport.connection
+    connection.write(LARGE)
+    transport.flush()
+    assert not connection.closed
+    if end == "broken while paused":
+        connection.pause()
+        transport.ready(READ)
+        assert not connection.closed
+        transport.ready(BROKEN)
+    elif end == "gone":
+        theirs.close()
+        transport.flush()
+    else:
+        connection.outbox_bytes_max = connection.outbox_bytes
+        transport.flush()
+        assert not connection.closed
+        connection.outbox_bytes_max -= 1
+        transport.flush()
+    assert (connection.closed, ours.fileno()) == (True, -1)
+    assert clients.refusal_log.count == (end == "reads nothing")

@@ -254,3 +254,57 @@ async def test_a_dial_that_is_cancelled_at_any_step_leaves_no_socket_open():
                 break
     gc.collect()
     assert dialled
+
+
+def test_without_a_descriptor_left_each_caller_is_turned_away_by_the_spare_one(stack, port):
+    def accept():
+        attempts.append(len(attempts))
+        if len(attempts) in (1, 3):
+            raise OSError(errno.EMFILE, "Too many open files")
+        if len(attempts) == 5:
+            raise BlockingIOError
+        return SimpleNamespace(close=lambda: closed.append(len(attempts))), None
+
+    attempts, closed, said = [], [], []
+    (sock,) = listening(stack, Address("127.0.0.1", port))
+    poller = stack.enter_context(closing(Poller()))
+    full = SimpleNamespace(fileno=sock.fileno, close=sock.close, accept=accept)
+    with closing(Listener(poller, full, pytest.fail, said.append)) as listener:
+        listener.ready(0)
+    assert (closed, len(said)) == ([2, 4], 2)
+
+
+async def test_a_port_in_use_is_not_waited_for(stack, monkeypatch):
+    def in_use(*_arguments, **_options):
+        raise sockets.ListenError("in use")
+
+    monkeypatch.setattr(sockets, "listen", in_use)
+    await sockets.await_places({"client": Address("127.0.0.1", 1)}, pytest.fail)
+
+
+async def test_an_own_name_that_is_unknown_or_malformed_hides_nothing(names):
+    assert not await sockets.is_hidden(Address("a", 2888), [Address("10.0.0.2", 2888)])
+    assert sockets._reason(UnicodeError("label too long")) == "label too long"
+
+
+async def test_of_two_attempts_that_succeed_one_is_closed(monkeypatch, autojump_clock):
+    async def connected(_family, _place):
+        made.append(sock := socket.socket())
+        if len(made) == 2:
+            both.set()
+        with trio.CancelScope(shield=True):
+            await both.wait()
+        return sock
+
+    made, both = [], trio.Event()
+    monkeypatch.setattr(sockets, "_connected", connected)
+    with await connect(Address("127.0.0.1", 1)) as kept:
+        assert [sock for sock in made if sock.fileno() >= 0] == [kept]
+
+
+@pytest.mark.parametrize(
+    ("host", "text"),
+    [("::ffff:10.0.0.1", "10.0.0.1:9"), ("::ffff:1", "[::ffff:1]:9"), ("10.0.0.1", "10.0.0.1:9")],
+)
+def test_a_caller_is_written_as_acls_name_it(host, text):
+    assert sockets.caller_text((host, 9, 0, 0)) == text

@@ -1,9 +1,11 @@
 """TLS over a pair of sockets: what comes through, what is told, and what is left to be done."""
 
 import contextlib
+import math
 import socket
 import ssl
 from itertools import chain, repeat
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -13,7 +15,7 @@ from coord.tasks import tls
 from coord.tasks.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.tasks.faults import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
 from coord.tasks.tls import HANDSHAKE_S, HandshakeError, Handshakes, TlsSocket, speaks_tls
-from tests.certificates import LATER, Authority
+from tests.certificates import LATER, LONG_AGO, Authority
 
 
 @pytest.fixture(scope="module")
@@ -182,3 +184,27 @@ async def test_a_handshake_that_has_ended_frees_its_place(good, autojump_clock):
         ours.settimeout(0)
         with theirs, pytest.raises(HandshakeError, match="no handshake"):
             await handshakes.accept(ours, good.client_listener)
+
+
+def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
+    acceptor = TlsSocket(pair[1], good.peer_listener)
+    pair[0].send(b"\x16\x03")
+    assert not acceptor.shake_hands()
+    pair[0].shutdown(socket.SHUT_WR)
+    with pytest.raises(ConnectionError, match="ended the connection during the handshake"):
+        acceptor.shake_hands()
+
+
+async def test_a_handshake_waits_until_the_kernel_takes_its_bytes(pair):
+    """Else both sides would wait to read."""
+    done, pushed = iter([False, True]), iter([False, False, True])
+    slow = SimpleNamespace(shake_hands=done.__next__, push=pushed.__next__, fileno=pair[0].fileno)
+    assert await Handshakes().shake_hands(slow, math.inf) is slow
+    assert list(pushed) == []
+
+
+async def test_a_certificate_that_has_expired_is_not_waited_for(tmp_path):
+    authority = Authority(tmp_path)
+    files = authority.files("replica")
+    authority.sign("replica", not_after=LONG_AGO)
+    await tls.await_certificate(files, pytest.fail)

@@ -1,0 +1,61 @@
+"""Dials and probes that fail, each in its own way."""
+
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from coord.tasks import mesh
+from coord.tasks.sockets import UnknownNameError
+from coord.tasks.tls import HandshakeError, MuteError
+from tests.tasks.test_listeners import dialled, opened
+
+
+@pytest.mark.parametrize(
+    ("outcome", "fault", "is_alive"),
+    [
+        (None, "", False),
+        (UnknownNameError("unknown"), "unknown", False),
+        (HandshakeError("refused"), "refused", True),
+        (MuteError("late"), mesh.MUTE, True),
+    ],
+)
+async def test_only_a_peer_that_reacts_answers_a_probe(
+    tmp_path, monkeypatch, outcome, fault, is_alive
+):
+    async def connect(_place):
+        if outcome:
+            raise outcome
+
+    monkeypatch.setattr(mesh, "connect", connect)
+    async with opened(1, tmp_path) as served:
+        links, place = served.listeners._mesh, served.config.replicas[1].peer
+        assert (await links._link_once(2, place), await links._probe(place)) == (fault, is_alive)
+
+
+async def test_a_member_that_sends_a_malformed_message_is_named_and_cut_off(tmp_path):
+    async with opened(2, tmp_path) as served, dialled(served):
+        link = served.replica.links.ready[1]
+        served.listeners._mesh._refused(link, ValueError("junk"))
+        link.transport.send(b"too late")
+        assert link.transport.unsent_bytes == 0
+        served.poller.flush_all()
+        assert served.replica.lost[-1] is link
+        assert served.warnings[-1] == f"replica 1 at {served.config.replicas[0].peer}: junk"
+
+
+async def test_a_link_that_the_kernel_cannot_watch_is_closed_and_named(tmp_path, monkeypatch):
+    async def connect(_place):
+        return ours
+
+    ours, theirs = socket.socketpair()
+    monkeypatch.setattr(mesh, "connect", connect)
+    async with opened(1, tmp_path) as served:
+        links = served.listeners._mesh
+        links._dialing[2].cancel()
+        with ours, theirs:
+            idle = SimpleNamespace(close=lambda: None)
+            served.poller.add(ours.fileno(), idle)  # no descriptor can be watched twice
+            fault = await links._link_once(2, served.config.replicas[1].peer)
+            assert ours.fileno() == -1
+    assert fault.startswith("a limit of this host is reached: ")
