@@ -13,7 +13,7 @@ from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
 from coord.state.tree import DataTree
 from coord.storage.environment import new_folder, whole_file
 from coord.wire.frames import FRAME_BYTES_MAX
-from coord.zookeeper.export import SnapshotFile, state_in
+from coord.zookeeper.export import state_in, write_snapshot
 from coord.zookeeper.folder import VERSION
 
 
@@ -36,15 +36,14 @@ def export(file: BinaryIO, folder: Path) -> None:
         with progress("backup") as advance, state_in(file, inner, advance) as store:
             snapshot = inner / f"snapshot.{DataTree(store).zxid:x}"
             with whole_file(snapshot, is_large=True) as target, progress("snapshot") as done:
-                written = SnapshotFile(target)
-                count = written.write(store, done)
+                count, longest = write_snapshot(target, store, done)
             algorithms = settings_of(DataTree(store)).digest_algorithms
     print(f"{snapshot}: {count} znodes. Give each server of ZooKeeper a copy of {folder}")
     if algorithms != DEFAULT_ALGORITHMS:
         print(_digest_advice(algorithms))
-    if written.longest > FRAME_BYTES_MAX:
-        allowed = written.longest + FRAME_BYTES_MAX
-        print(f"A znode has {written.longest} bytes: start them with -Djute.maxbuffer={allowed}")
+    if longest > FRAME_BYTES_MAX:
+        allowed = longest + FRAME_BYTES_MAX
+        print(f"A znode has {longest} bytes: start them with -Djute.maxbuffer={allowed}")
 
 
 def _digest_advice(algorithms: Algorithms) -> str:

@@ -6,7 +6,7 @@ history.version(3).data
 """
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.frozen import frozen
 from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
-from coord.history.recorder import ChangeRecorder
+from coord.history.recorder import ChangeRecorder, Znodes
 from coord.history.scope import ReplayScope
 from coord.state.paths import is_path
 from coord.storage.archive import ArchiveError, Trail
@@ -23,6 +23,7 @@ from coord.storage.backups import BackupError
 from coord.storage.rehearsal import SCRATCH
 from coord.storage.replay import WantedState
 from coord.zookeeper.export import state_in
+from coord.zookeeper.snapshots import Advance
 
 QUICK_PASSES_MAX: Final = 3
 """If the scope still grows after so many passes over the log, the next pass skips nothing."""
@@ -30,8 +31,6 @@ _RECORD_HEAD_BYTES: Final = 40
 _TOLD_EVERY: Final = 4096
 """Entries between two reports of progress."""
 ANY_TIME: Final = WantedState()
-
-Advance = Callable[[int, int], None]
 
 
 class NoSuchVersion(LookupError):  # noqa: N818 - says what is wrong
@@ -111,7 +110,7 @@ class FolderReader:
     ) -> None:
         self._files, self._path, self._advance = files, path, advance
         self._is_recursive = is_recursive
-        self.states: dict[bytes, ZnodeVersion] = {}
+        self.states: Znodes = {}
         """The znodes after the events so far."""
 
     def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
@@ -154,9 +153,7 @@ class FolderReader:
         ]
         return backups[max(older, default=0) :]
 
-    def _replay(
-        self, backup: KeptBackup
-    ) -> tuple[dict[bytes, ZnodeVersion], ChangeRecorder, Trail]:
+    def _replay(self, backup: KeptBackup) -> tuple[Znodes, ChangeRecorder, Trail]:
         """Return the znodes in a backup, and the pass over the log behind it."""
         scope = ReplayScope(self._path, is_recursive=self._is_recursive)
         scratch = Path(os.environ.get("TMPDIR") or SCRATCH)
@@ -168,9 +165,7 @@ class FolderReader:
             for passes in count(1):
                 file.seek(0)
                 with state_in(file, scratch, self._advance) as store:
-                    recorder = ChangeRecorder(
-                        store, scope, self._path, is_recursive=self._is_recursive
-                    )
+                    recorder = ChangeRecorder(store, scope)
                     found = dict(recorder.states)
                     trail = self._read_log(backup, recorder, scope)
                 if not scope.is_stale:
@@ -194,9 +189,7 @@ class FolderReader:
                     break  # the scope cannot grow any more
         return trail
 
-    def _differences(
-        self, found: dict[bytes, ZnodeVersion], backup: KeptBackup
-    ) -> list[ZnodeChange]:
+    def _differences(self, found: Znodes, backup: KeptBackup) -> list[ZnodeChange]:
         """Return how a backup differs from the znodes before the gap."""
         summary, known = backup.summary, self.states
         changed = [

@@ -18,7 +18,6 @@ from coord.operations.sessions import Internal
 from coord.operations.slices import BUDGET, UNBOUNDED, descend
 from coord.operations.table import APPLIES
 from coord.state.genesis import QUOTA_PATH
-from coord.state.paths import child_of
 from coord.state.record import NodeKind, data_of, next_version
 from coord.state.store import Store
 from coord.wire.numbers import EventType, OpCode
@@ -38,6 +37,7 @@ _SESSION_ENDS: Final[dict[int, Action]] = {
 }
 _NO_REPLICA: Final = 0
 """The origin of the entries that the machine gets."""
+Znodes = dict[bytes, ZnodeVersion]
 
 
 class WriteOutcome(Audience):
@@ -63,13 +63,9 @@ class WriteOutcome(Audience):
 class ChangeRecorder:
     """Brings the state of a backup forward, as far as a scope needs it."""
 
-    def __init__(
-        self, store: Store, scope: ReplayScope, path: bytes, *, is_recursive: bool
-    ) -> None:
-        """Record the changes of `path`, and if `is_recursive` those below it."""
+    def __init__(self, store: Store, scope: ReplayScope) -> None:
         scope.rewind()
-        self._store, self._scope, self._path = store, scope, path
-        self._below = (child_of(path, b""),) if is_recursive else ()
+        self._store, self._scope = store, scope
         self._skips = not scope.is_whole
         self._machine = machine = StateMachine(store, budget=UNBOUNDED if self._skips else BUDGET)
         self._origins = [machine.origin(replica) for replica in range(256)]
@@ -77,10 +73,10 @@ class ChangeRecorder:
         self.zxid = machine.zxid
         self.time_ms = machine.time_ms
         self.changes: list[ZnodeChange] = []
-        self.states: dict[bytes, ZnodeVersion] = {}
+        self.states: Znodes = {}
         """The recorded znodes that exist now."""
-        if record := store.get(path):
-            found = descend(store, path) if is_recursive else [(path, record)]
+        if record := store.get(scope.path):
+            found = descend(store, scope.path) if scope.is_recursive else [(scope.path, record)]
             self.states = {each: ZnodeVersion.of(its) for each, its in found}
         for each, its in descend(store, QUOTA_PATH):
             scope.note_quota(each, data_of(its))
@@ -169,7 +165,7 @@ class ChangeRecorder:
         for action, path, _acl in events[-1:] if opcode == OpCode.PLACE else events:
             if opcode in _SESSION_ENDS and not self._scope.skips(path):
                 self._ended.add(session)
-            if self._is_recorded(path):
+            if self._scope.is_asked(path):
                 told = self._action_of(opcode, action, self.states.get(path))
                 self._record(path, told, self._stored(path), author)
 
@@ -187,7 +183,7 @@ class ChangeRecorder:
         writes = [fields for opcode, fields in parts if opcode != OpCode.CHECK]
         last = {path: number for number, (_action, path, _acl) in enumerate(events)}
         for number, (action, path, acl) in enumerate(events):
-            if not self._is_recorded(path):
+            if not self._scope.is_asked(path):
                 continue
             before, after = self.states.get(path), None
             if number == last[path]:
@@ -199,9 +195,6 @@ class ChangeRecorder:
                 after = ZnodeVersion(data, version, czxid, self.zxid, self.time_ms, kind, acl)
             self._record(path, action, after, author)
 
-    def _is_recorded(self, path: bytes) -> bool:
-        return path == self._path or path.startswith(self._below)
-
     def _stored(self, path: bytes) -> ZnodeVersion | None:
         record = self._store.get(path)
         return None if record is None else ZnodeVersion.of(record)
@@ -209,7 +202,7 @@ class ChangeRecorder:
     def _record(
         self, path: bytes, action: Action, after: ZnodeVersion | None, author: Author | None
     ) -> None:
-        if not self._is_recorded(path):
+        if not self._scope.is_asked(path):
             return
         before = self.states.pop(path, None)
         if after is not None:

@@ -22,7 +22,7 @@ from coord.operations.layout import Fields
 from coord.operations.quotas import LIMITS
 from coord.operations.sessions import Internal
 from coord.state.genesis import QUOTA_PATH
-from coord.state.paths import ROOT
+from coord.state.paths import ROOT, child_of
 from coord.wire.numbers import CreateFlag, OpCode
 
 SUBTREES_MAX: Final = 64
@@ -45,6 +45,9 @@ class ReplayScope:
     """The znodes whose writes are applied."""
 
     def __init__(self, path: bytes, *, is_recursive: bool) -> None:
+        """The history of `path` is asked for, and if `is_recursive` that of its subtree."""
+        self.path, self.is_recursive = path, is_recursive
+        self._below = (child_of(path, b""),) if is_recursive else ()
         self.is_whole = False
         """Whether no write may be skipped."""
         self.is_stale = False
@@ -70,6 +73,10 @@ class ReplayScope:
         """Skip no write in the next pass."""
         self.is_stale |= not self.is_whole
         self.is_whole = True
+
+    def is_asked(self, path: bytes) -> bool:
+        """Whether the changes of this path belong to the history."""
+        return path == self.path or path.startswith(self._below)
 
     def has(self, path: bytes) -> bool:
         """Whether writes to this path are applied."""

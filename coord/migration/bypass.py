@@ -65,17 +65,15 @@ class Census:
         return lines
 
 
+@attrs.frozen
 class Bypassers:
     """Reports the old ensemble's clients that bypass the relay."""
 
-    def __init__(
-        self, servers: Sequence[Place], own: Client, relay: ClientRelay, say: Callable[[str], None]
-    ) -> None:
-        """`own` is this command's client of the old ensemble."""
-        self._servers = servers
-        self._own = own
-        self._relay = relay
-        self._say = say
+    _servers: Sequence[Place]
+    _own: Client
+    """This command's client of the old ensemble."""
+    _relay: ClientRelay
+    _say: Callable[[str], None]
 
     async def census(self) -> Census:
         """Ask the old servers for these clients."""

@@ -7,7 +7,7 @@ No watch fires for an ACL change, so `look` rescans the tree.
 Ephemeral znodes are left out until `adopt`, which gives them owners in the target.
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from typing import Final
 
 import attrs
@@ -19,7 +19,6 @@ from coord.client.calls import Calls
 from coord.client.connection import Pending
 from coord.client.feed import Feed
 from coord.client.znodes import Stat, Znode, parent_of
-from coord.jute import EncodeError
 from coord.state.passwords import hash_size
 from coord.wire.errors import BadArguments, NoNode, error_for
 from coord.wire.numbers import EventType, OpCode
@@ -212,10 +211,6 @@ class Copy:
 
     async def carry_over(self) -> None:
         """Write the mirror's changes to the target. Cancellation waits until that is done."""
-        with trio.CancelScope(shield=True):
-            await self._carry_over()
-
-    async def _carry_over(self) -> None:
         self._is_busy = True
         zxid, paths = self._feed.mirror.zxid, sorted(self._changed)
         self._changed.clear()  # replies add new changes while this method waits
@@ -228,18 +223,19 @@ class Copy:
                 there[path] = znode
             elif self._kept.pop(path, None) is not None:
                 gone.append(path)
-        await self._delete(reversed(gone))
         born = [path for path in there if path not in self._kept]
-        await self._read_acls(there)
-        await self._place(there)
-        await self._place_parents([*born, *gone])
+        with trio.CancelScope(shield=True):
+            await self._delete(reversed(gone))
+            await self._read_acls(there)
+            await self._place(there)
+            await self._place_parents([*born, *gone])
         self._changed |= self._missed
         self._missed.clear()
         self.zxid, self._is_busy = zxid, False
 
     async def _delete(self, paths: Iterable[str]) -> None:
         requests = [Pending(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
-        await self._ask(self._target, requests, passes=NoNode.code)
+        await self._ask(self._target, requests)
 
     async def _place_parents(self, paths: Iterable[str]) -> None:
         """Rewrite the parents, whose Stats changed when these children were created or deleted."""
@@ -254,7 +250,7 @@ class Copy:
             for path, znode in there.items()
             if not self._is_kept(path, znode.stat)
         }
-        await self._ask(self._source, [*asked.values()], passes=NoNode.code)
+        await self._ask(self._source, [*asked.values()])
         for path, pending in asked.items():
             if pending.error:
                 self._missed.add(path)
@@ -274,7 +270,7 @@ class Copy:
             for path, znode in there.items()
             if path in self._kept
         }
-        await self._ask(self._target, [*asked.values()], passes=NoNode.code)
+        await self._ask(self._target, [*asked.values()])
         for path, pending in asked.items():
             if pending.error:
                 self._missed.add(path)
@@ -282,7 +278,7 @@ class Copy:
             elif pending.error is None:
                 try:
                     _ = pending.reply
-                except EncodeError as error:
+                except jute.EncodeError as error:
                     self._unsent[path] = str(error)
 
     async def _nulls(self, there: Mapping[str, Znode]) -> set[str]:
@@ -292,7 +288,7 @@ class Copy:
             for path, znode in there.items()
             if not znode.data
         }
-        await self._ask(self._source, [*asked.values()], passes=NoNode.code)
+        await self._ask(self._source, [*asked.values()])
         return {
             path
             for path, pending in asked.items()
@@ -310,7 +306,7 @@ class Copy:
             zxid=self.source_zxid,
         )
 
-    async def _ask(self, calls: Calls, requests: Sequence[Pending], passes: int = 0) -> None:
+    async def _ask(self, calls: Calls, requests: list[Pending], passes: int = NoNode.code) -> None:
         """Send idempotent requests until each has a reply. Raise every error except `passes`."""
         for start in range(0, len(requests), AT_ONCE):
             left = requests[start : start + AT_ONCE]

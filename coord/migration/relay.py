@@ -22,7 +22,6 @@ from typing import Any, Final, TypeVar, cast
 
 import attrs
 import trio
-import trio.lowlevel
 
 from coord import jute
 from coord.client.servers import open_any
@@ -258,11 +257,9 @@ class ClientRelay:
         moved = self.moved.get(request.session_id)
         if moved is not None:
             return attrs.evolve(request, session_id=moved.session_id, password=moved.password)
-        return (
-            request
-            if known.has_expired
-            else attrs.evolve(request, session_id=0, password=bytes(16))
-        )
+        if known.has_expired:
+            return request
+        return attrs.evolve(request, session_id=0, password=bytes(16))
 
     async def _connect(self, *, to_target: bool) -> trio.abc.Stream:
         """Connect to the next server that accepts."""

@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Final
 
+import attrs
 import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
@@ -68,25 +69,18 @@ async def race(*tasks: Callable[[], Awaitable[object]]) -> None:
         await for_each(run, tasks)
 
 
+@attrs.define(eq=False)
 class Switch:
     """Carries out the switch. It can be tried again after a refusal."""
 
-    def __init__(
-        self,
-        source: Client,
-        target: Client,
-        copy: Copy,
-        relay: ClientRelay,
-        say: Callable[[str], None],
-    ) -> None:
-        """`say` prints a line for the operator."""
-        self._source = source
-        self._target = target
-        self._copy = copy
-        self._relay = relay
-        self._say = say
-        self._is_late = False
-        """Whether the time limit has reopened the relay."""
+    _source: Client
+    _target: Client
+    _copy: Copy
+    _relay: ClientRelay
+    _say: Callable[[str], None]
+    """Prints a line for the operator."""
+    _is_late: bool = attrs.field(default=False, init=False)
+    """Whether the time limit has reopened the relay."""
 
     async def carry_out(self) -> float:
         """Switch, and return the seconds for which the relay was shut. Raises NotYet."""

@@ -3,7 +3,7 @@
 Ephemeral znodes are left out, because their sessions are over. /zookeeper/config is reset.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -20,10 +20,9 @@ from coord.storage.mapped import releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.snapshots import SnapshotWriter
 from coord.storage.tree import TreeStore
-from coord.zookeeper.snapshots import HEAD, STORED_STAT
+from coord.zookeeper.snapshots import HEAD, STORED_STAT, Advance
 from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER
 
-Advance = Callable[[int, int], None]
 _TOLD_EVERY: Final = 1000
 
 
@@ -44,43 +43,25 @@ def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeSt
             yield store
 
 
-class SnapshotFile:
-    """Writes a ZooKeeper snapshot."""
-
-    def __init__(self, file: BinaryIO) -> None:
-        self._file = file
-        self._sum = 1
-        self.longest = 0
-        """The size of the largest znode's data."""
-        self._write(HEAD)
-
-    def write(self, store: TreeStore, advance: Advance) -> int:
-        """Write all znodes; return how many."""
-        acls, total = self._write_acls(store), DataTree(store).node_count
-        count = 0
-        for path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
-            self._write(_buffer(b"" if path == ROOT else path) + _stored(path, stored, acls))
-            self.longest = max(self.longest, znode.data_length_of(stored))
-            count += 1
-            if count % _TOLD_EVERY == 0:
-                advance(count, total)
-        self._write(_buffer(b"/"))
-        self._file.write(self._sum.to_bytes(8) + _buffer(b"/"))
-        return count
-
-    def _write_acls(self, store: TreeStore) -> dict[bytes, int]:
-        """Write each ACL once; return their numbers."""
-        found = {READ_ACL: 1}
-        for _path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
-            found.setdefault(znode.acl_of(stored), len(found) + 1)
-        self._write(len(found).to_bytes(4))
-        for acl, number in found.items():
-            self._write(number.to_bytes(8) + acl)
-        return found
-
-    def _write(self, data: bytes) -> None:
-        self._sum = adler32(data, self._sum)
-        self._file.write(data)
+def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[int, int]:
+    """Write a snapshot. Return the number of znodes, and the size of the largest one's data."""
+    acls = {READ_ACL: 1}
+    for _path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
+        acls.setdefault(znode.acl_of(stored), len(acls) + 1)
+    head = HEAD + len(acls).to_bytes(4)
+    head += b"".join(number.to_bytes(8) + acl for acl, number in acls.items())
+    file.write(head)
+    checksum, total, count, longest = adler32(head), DataTree(store).node_count, 0, 0
+    for path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
+        data = _buffer(b"" if path == ROOT else path) + _stored(path, stored, acls)
+        file.write(data)
+        checksum, longest = adler32(data, checksum), max(longest, znode.data_length_of(stored))
+        count += 1
+        if count % _TOLD_EVERY == 0:
+            advance(count, total)
+    end = _buffer(b"/")
+    file.write(end + adler32(end, checksum).to_bytes(8) + end)
+    return count, longest
 
 
 def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from coord import jute
-from coord.zookeeper.snapshots import read_snapshot
+from coord.zookeeper.snapshots import Advance, read_snapshot
 from coord.zookeeper.transactions import DamagedFile, transactions_in
 from coord.zookeeper.tree import ZnodeTree
 
@@ -22,8 +22,6 @@ _EPOCH_BITS: Final = 32
 _FIRST: Final = (1, 1 << _EPOCH_BITS | 1)
 """The first zxid of a new server: standalone, or in an ensemble."""
 _TOLD_EVERY: Final = 10_000
-Advance = Callable[[int, int], None]
-"""Is told how many of how many bytes are read."""
 
 
 class MissingFiles(ValueError):  # noqa: N818 - says what is wrong

@@ -39,6 +39,8 @@ _LENGTH_MAX: Final = 256 << 20
 _TOLD_EVERY: Final = 10_000
 _OPEN: Final = -1
 """The number of the open ACL."""
+Advance = Callable[[int, int], None]
+"""Takes the progress: how much is done, and the total."""
 
 
 class _SnapshotStream:
@@ -90,9 +92,7 @@ class _SnapshotStream:
         self._block, self._at = b"".join(parts), 0
 
 
-def read_snapshot(
-    tree: ZnodeTree, path: Path, zxid: int, advance: Callable[[int, int], None]
-) -> None:
+def read_snapshot(tree: ZnodeTree, path: Path, zxid: int, advance: Advance) -> None:
     """Replace the tree's contents with a snapshot. Raises DamagedFile and OSError."""
     status = path.stat()
     tree.clear()

@@ -126,9 +126,7 @@ class ZnodeTree:
 
     def acls(self) -> Iterator[bytes]:
         """Yield the znodes' ACLs, perhaps with repeats."""
-        return (
-            acl for acl, _same in groupby(acl for (acl,) in self._run("SELECT acl FROM znodes"))
-        )
+        return (acl for (acl,), _same in groupby(self._run("SELECT acl FROM znodes")))
 
     @property
     def newest_zxid(self) -> int:
@@ -180,6 +178,7 @@ class ZnodeTree:
         self.put(path, StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
     def _apply(self, header: Header, kind: int, body: bytes) -> None:
+        """Kinds that are not listed change nothing: a check, or a refused request."""
         match kind:
             case OpCode.CREATE | OpCode.CREATE2:
                 created, _ = jute.decode(Create, body)
@@ -192,17 +191,18 @@ class ZnodeTree:
             case OpCode.DELETE | OpCode.DELETE_CONTAINER:
                 self._delete(jute.decode(Delete, body)[0].path, header.zxid)
             case OpCode.SET_DATA | OpCode.RECONFIG:
-                self._set_data(header, jute.decode(SetData, body)[0])
+                new, _ = jute.decode(SetData, body)
+                written = new.data, new.version, header.zxid, header.time_ms
+                self._update(new.path, "data = ?, version = ?, mzxid = ?, mtime = ?", *written)
             case OpCode.SET_ACL:
-                self._set_acl(jute.decode(SetAcl, body)[0])
+                told, _ = jute.decode(SetAcl, body)
+                self._update(told.path, "acl = ?, aversion = ?", stored_acl(told.acl), told.version)
             case OpCode.MULTI:
                 self._apply_all(header, jute.decode(Multi, body)[0])
             case OpCode.CREATE_SESSION:
                 self.open_session(header.session, jute.decode(OpenSession, body)[0].timeout_ms)
             case OpCode.CLOSE_SESSION:
                 self._close(header, body)
-            case _:  # a check, or a refused request
-                pass
 
     def _apply_all(self, header: Header, multi: Multi) -> None:
         if all(part.kind != OpCode.ERROR for part in multi.parts):
@@ -227,26 +227,18 @@ class ZnodeTree:
 
     def _change_below(self, path: bytes, zxid: int, creates: int = -(1 << 31)) -> bool:
         """Record a child's creation or deletion in its parent. Return whether the parent exists."""
-        change = f"UPDATE znodes SET pzxid = max(pzxid, ?), creates = max(creates, ?) {_AT}"
-        return self._run(change, (zxid, creates, *_key(_key(path)[0]))).rowcount > 0
+        columns = "pzxid = max(pzxid, ?), creates = max(creates, ?)"
+        return self._update(_key(path)[0], columns, zxid, creates)
+
+    def _update(self, path: bytes, columns: str, *values: object) -> bool:
+        """Change a znode, if it exists (rule 3). Return whether it does."""
+        return self._run(f"UPDATE znodes SET {columns} {_AT}", (*values, *_key(path))).rowcount > 0
 
     def _remove_descendants(self, path: bytes) -> None:
         """Apply rule 2."""
         if self._run("DELETE FROM znodes WHERE parent = ?", (path,)).rowcount:
             deeper = path + b"/", path + b"0"  # the character after the slash
             self._run("DELETE FROM znodes WHERE parent >= ? AND parent < ?", deeper)
-
-    def _set_data(self, header: Header, changed: SetData) -> None:
-        self._run(
-            f"UPDATE znodes SET data = ?, version = ?, mzxid = ?, mtime = ? {_AT}",
-            (changed.data, changed.version, header.zxid, header.time_ms, *_key(changed.path)),
-        )
-
-    def _set_acl(self, changed: SetAcl) -> None:
-        self._run(
-            f"UPDATE znodes SET acl = ?, aversion = ? {_AT}",
-            (stored_acl(changed.acl), changed.version, *_key(changed.path)),
-        )
 
     def _close(self, header: Header, body: bytes) -> None:
         """Close a session. The transaction may name znodes whose owner the snapshot lacks."""
