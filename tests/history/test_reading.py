@@ -10,13 +10,14 @@ from coord import jute
 from coord.consensus.configuration import Configuration
 from coord.history.audit_log import with_audit
 from coord.history.changes import Author, Gap
-from coord.history.reading import NoSuchVersion, read_history
+from coord.history.reading import FolderReader, NoSuchVersion, read_history
 from coord.history.scope import ReplayScope
 from coord.operations import batch
 from coord.operations.context import SILENCE
 from coord.operations.sessions import Internal, SweepRequest
 from coord.operations.slices import BUDGET
 from coord.storage.archive import ArchiveError
+from coord.storage.archive_files import ArchiveFiles
 from coord.storage.replay import WantedState
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetDataRequest
@@ -278,3 +279,41 @@ def test_a_subtree_is_stale_after_a_skipped_write_at_any_depth():
     scope.skips(b"/app/a/b")
     scope.cover([(OpCode.DELETE, [b"/app", -1])])
     assert scope.is_stale
+
+
+@pytest.mark.parametrize(
+    ("path", "is_recursive", "is_whole"),
+    [
+        (b"/", True, True),
+        (b"/", False, False),
+        (b"/zookeeper", True, True),
+        (b"/zookeeper", False, False),
+        (b"/zookeeper/quota/app/zookeeper_stats", False, True),
+        (b"/n-0000000001", False, True),  # its number depends on all that is below the root
+    ],
+)
+def test_no_write_is_skipped_if_any_may_change_what_is_asked_for(path, is_recursive, is_whole):
+    assert ReplayScope(path, is_recursive=is_recursive).is_whole == is_whole
+
+
+def test_what_is_no_path_is_refused(night):
+    with pytest.raises(ValueError, match="'app' is no path of a znode"):
+        read_history(night.folder, "app")
+
+
+def test_a_backup_that_the_follower_removes_meanwhile_is_a_gap(night):
+    night.run("set /app a")
+    night.back_up()
+    reader = FolderReader(ArchiveFiles(night.folder), b"/app", print, is_recursive=False)
+    min(night.folder.glob("*.backup")).unlink()
+    gap, found = reader.events(WantedState())
+    assert ("has removed it meanwhile" in gap.reason, found.after.data) == (True, b"a")
+
+
+def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
+    monkeypatch.setattr("coord.history.reading._TOLD_EVERY", 1)
+    night.run(f"create /b {'x' * 3000}; multi create:2 /n- + set /app a; set /app b")
+    progress = []
+    told = night.told("/app", advance=lambda *done: progress.append(done))
+    assert told == [FIRST, "set 1 a", "set 2 b"]
+    assert progress[-1] == (3, 3)  # KiB

@@ -1,17 +1,26 @@
 """What changes while a large tree is looked at is carried over before the door is shut."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
 
-from coord.client import NoAuth
+from coord.client import Acl, Id, NoAuth, NodeExists, Permission, testing
 from coord.client.connection import Pending
 from coord.client.testing import Ensemble
 from coord.migration.copy import FEW, Copy
+from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
+from coord.migration.switch import Bypassed, NotYet, Switch
 from coord.wire.connection import Reply
+from tests.migration.test_hashing import with_super_user
+
+__all__ = ["with_super_user"]
+
+SUPER = [("digest", "super:secret")]
+READ_ONLY = [Acl(Permission.READ, Id("world", "anyone"))]
 
 
 class Taking:
@@ -44,3 +53,92 @@ async def test_who_comes_close_waits_for_a_source_that_is_slow(servers: Ensemble
             servers.resume(1)
         assert copy.behind == 0
         assert len(copy.znodes) == FEW + 1
+
+
+@pytest.fixture
+async def sides(with_super_user, autojump_clock):
+    """Two ensembles, the copy between them, and a switch whose relay has no clients."""
+    async with (
+        testing.ensemble(1) as old,
+        testing.ensemble(1, seed=1) as new,
+        old.connect(auth=SUPER) as source,
+        new.connect(auth=SUPER) as target,
+    ):
+        await source.create("/a")
+        copy, relay = Copy(source, target, lambda *_: None), ClientRelay([], [])
+        await copy.look()
+        switch = Switch(source, target, copy, relay, print)
+        yield SimpleNamespace(source=source, target=target, copy=copy, relay=relay, switch=switch)
+
+
+async def test_a_changed_acl_is_copied_if_the_relay_names_it(sides):
+    await sides.source.set_acls("/a", READ_ONLY)
+    await sides.copy.catch_up(["/a"])
+    assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
+
+
+async def test_a_znode_that_is_gone_when_its_acl_is_read_counts_as_not_copied(sides):
+    await sides.source.create("/b")
+    while "/b" not in sides.copy.znodes:
+        await sides.copy._feed.work()
+    await sides.source.delete("/b")
+    await sides.copy.carry_over()
+    assert (sides.copy._changed, await sides.target.exists("/b")) == ({"/b"}, None)
+
+
+async def test_a_znode_whose_parent_the_target_lacks_is_copied_later(sides):
+    await sides.target.delete("/a")
+    await sides.source.create("/a/b")
+    for _ in range(2):  # the first transfer places the parent last
+        await sides.copy.catch_up()
+    assert (await sides.target.get_children("/a"), sides.copy.behind) == (["b"], 0)
+
+
+async def test_ephemeral_znodes_that_were_adopted_are_taken_back(sides):
+    await sides.source.create("/a/e", ephemeral=True)
+    await sides.copy.catch_up()
+    assert await sides.copy.adopt({sides.source.session.id: sides.target.session.id}) == 1
+    assert await sides.target.get_children("/a") == ["e"]
+    await sides.copy.disown()
+    assert (await sides.target.get_children("/a"), [*sides.copy._kept]) == ([], ["/", "/a"])
+
+
+async def test_a_switch_is_refused_while_a_znode_cannot_be_read(sides):
+    sides.copy.hidden = lambda: ["/x", "/y"]
+    with pytest.raises(NotYet, match="2 znodes cannot be read in full, such as /x"):
+        await sides.switch.carry_out()
+
+
+async def test_a_switch_is_refused_while_writes_that_change_no_data_go_on(sides, nursery):
+    async def fail_to_write():
+        while True:
+            with suppress(NodeExists):
+                await sides.source.create("/a")
+            await trio.sleep(0.05)
+
+    nursery.start_soon(fail_to_write)
+    with pytest.raises(Bypassed, match="no znode's data changed"):
+        await sides.switch.carry_out()
+    nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("why", ["opens global sessions", "1 znodes cannot be copied"])
+async def test_a_switch_that_fails_late_leaves_no_ephemeral_znode_and_no_quota(sides, why):
+    async def move(_owner):
+        if "sessions" in why:
+            raise NobodyAnswers
+        sides.copy._unsent["/long"] = "it is too long"
+        return sides.target.session.id
+
+    async def shut():
+        sides.relay.sessions[sides.source.session.id] = OldSession(b"", 10_000, 0)
+
+    sides.relay.move, sides.relay.shut = move, shut
+    await sides.source.create("/a/e", ephemeral=True)
+    for name in "ab":
+        await sides.source.create(f"/zookeeper/quota/{name}")
+    await sides.target.create("/zookeeper/quota/b")  # as an earlier step has left it
+    with pytest.raises(NotYet, match=why):
+        await sides.switch.carry_out()
+    assert await sides.target.get_children("/a") == []
+    assert await sides.target.get_children("/zookeeper/quota") == []

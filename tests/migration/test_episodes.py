@@ -11,11 +11,13 @@ from coord import jute
 from coord.client import Acl, Id, Permission
 from coord.migration.bypass import connections_in
 from coord.migration.copy import Copy
-from coord.migration.relay import ClientRelay
+from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.migration.switch import NotYet, Switch
-from coord.wire.frames import encode_frame
+from coord.wire.errors import EphemeralOnLocalSession, NodeExists
+from coord.wire.frames import encode_frame, encode_reply
 from coord.wire.numbers import OpCode
-from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.wire.records import ConnectRequest, ConnectResponse, RequestHeader
+from coord.wire.requests import SetAclRequest
 from tests.episodes import twice_async
 from tests.migration.test_copy import Taking
 from tests.migration.test_switch import OWNER, NotingDoor, Old
@@ -204,3 +206,37 @@ async def test_a_znode_that_is_created_again_is_copied_with_its_new_acl(servers)
 def test_each_kind_of_write_marks_a_client_as_writing(last):
     (found,) = connections_in(f" /10.0.0.5:4100[1](queued=0,sid=0x1a,lop={last},est=1)\n")
     assert found.has_written == (last not in ("GETD", "PING"))
+
+
+async def test_the_relay_notes_each_acl_that_is_set_through_it_once(relay):
+    client = await relay.client()
+    request = jute.encode(RequestHeader(1, OpCode.SET_ACL)) + jute.encode(
+        SetAclRequest("/a", (), -1)
+    )
+    await client.send_all(encode_frame(request))
+    await wait_all_tasks_blocked()
+    assert [relay.take_changed_acls(), relay.take_changed_acls()] == [{"/a"}, set()]
+
+
+WELCOME = encode_frame(jute.encode(ConnectResponse(0, 4000, 70, SECRET)))
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_moved"),
+    [
+        (WELCOME + encode_reply(1, 0, NodeExists.code), True),
+        (WELCOME + encode_reply(1, 0, EphemeralOnLocalSession.code), False),
+        (WELCOME[:-1], False),
+        (encode_frame(WELCOME[4:] + bytes(1000)) + encode_reply(1, 0, NodeExists.code), False),
+    ],
+    ids=["global", "local", "cut short", "too long"],
+)
+async def test_a_session_moves_only_to_a_server_that_makes_it_global(relay, answer, is_moved):
+    async def say(server, _to_target):
+        await server.send_all(answer)
+        await server.send_eof()
+
+    relay._answer, relay.sessions[7] = say, OldSession(SECRET, 4000, 0)
+    with suppress(NobodyAnswers):
+        assert await relay.move(7) == 70
+    assert (7 in relay.moved, trio.current_time()) == (is_moved, 0)

@@ -1,10 +1,14 @@
 """The new ensemble learns the old one's digest algorithm."""
 
+from types import SimpleNamespace
+
 import pytest
+import trio
 
 from coord.client import testing
 from coord.client.administration import alter
-from coord.migration.hashing import hash_alike
+from coord.migration import hashing
+from coord.migration.hashing import hash_alike, probed_algorithms
 from coord.state.genesis import Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, digest_id
 from coord.wire.requests import ReconfigRequest
@@ -36,3 +40,36 @@ async def test_a_trial_changes_no_algorithm(autojump_clock):
         wanted = ReconfigRequest("digest_algorithm=SHA3-256", None, None, -1)
         assert (await alter(zk, wanted, is_trial=True)).digest_algorithms == ("SHA3-256",)
         assert await hash_alike(zk, DEFAULT_ALGORITHMS, []) == ""
+
+
+@pytest.mark.parametrize(
+    ("busy", "refusal", "said"),
+    [
+        (2, "", "now hashes passwords with SHA3-256, as the old one does"),
+        (2, "unknown key", "refuses that: upgrade every replica"),
+        (hashing.ATTEMPTS, "", "refuses that: another change"),
+    ],
+)
+async def test_a_busy_ensemble_is_asked_again(monkeypatch, autojump_clock, busy, refusal, said):
+    refusals = iter([*["another change"] * busy, refusal])
+
+    async def alter(_zk, _request, *, is_trial=False):
+        told = "" if is_trial else next(refusals)
+        is_busy = told == "another change"
+        return SimpleNamespace(refusal=told, is_busy=is_busy, digest_algorithms=("SHA-1",))
+
+    monkeypatch.setattr(hashing, "alter", alter)
+    try:
+        outcome = await hash_alike(None, ("SHA3-256",), [])
+    except ValueError as error:
+        outcome = str(error)
+    assert said in outcome
+    assert trio.current_time() == pytest.approx(busy * hashing.ASK_AGAIN_S)
+
+
+async def test_a_probe_finds_the_algorithm_or_says_that_coord_lacks_it(servers, monkeypatch):
+    monkeypatch.setattr(hashing, "connect", lambda _source: servers.connect())
+    assert await probed_algorithms(None) == DEFAULT_ALGORITHMS
+    monkeypatch.setattr(hashing, "algorithms_of", lambda _credential, _hash: ())
+    with pytest.raises(ValueError, match="an algorithm that coord lacks"):
+        await probed_algorithms(None)

@@ -14,7 +14,7 @@ from coord.publishing.edits import (
     transactions_of,
 )
 from coord.publishing.fetching import carry_out, plan_fetch
-from coord.publishing.folder import folded, read_folder, uncommitted
+from coord.publishing.folder import file_name, folded, ignored, read_folder, uncommitted
 from coord.publishing.subtree import read_subtree
 from coord.wire.numbers import OpCode
 from tests.client.conftest import fake
@@ -259,3 +259,25 @@ def test_git_tells_what_it_cannot_bring_back(tmp_path):
     run("git", "add", "staged", folder=folder)
     found = uncommitted(folder, sorted(folder.iterdir()))
     assert [each.name for each in found] == ["edited", "ignored", "new", "staged"]
+
+
+def test_a_repository_that_git_cannot_read_protects_all_files_and_ignores_none(tmp_path):
+    write(tmp_path, {".git": b"nonsense", "a": b""})
+    with pytest.raises(PublishError, match=r"git cannot tell .*\(fatal: .*\); --force"):
+        uncommitted(tmp_path, [tmp_path / "a"])
+    assert ignored(tmp_path, [tmp_path / "a"]) == []
+
+
+def test_the_name_of_a_file_has_at_most_255_bytes_with_its_escapes():
+    assert file_name("a" * 255, ()) == "a" * 255
+    for name, taken in (("\u00e9" * 128, ()), ("a" * 254, {"a" * 254})):
+        with pytest.raises(PublishError, match="too long for a file"):
+            file_name(name, taken)
+
+
+async def test_a_missing_subtree_is_not_fetched_and_a_missing_chroot_is_not_made(fake, tmp_path):
+    async with fake.connect("one:1/missing") as zk:
+        with pytest.raises(PublishError, match="/app does not exist"):
+            await fetch(zk, tmp_path)
+        with pytest.raises(PublishError, match="the chroot of --hosts does not exist"):
+            await planned(zk, tmp_path)

@@ -1,10 +1,12 @@
 """ZooKeeper's znodes keep their kinds and counters on their way to coord and back."""
 
+import io
+
 import pytest
 
 from coord.state.record import OPEN_ACL, stat_of
-from coord.zookeeper.backup import record_of
-from coord.zookeeper.export import _stored
+from coord.zookeeper.backup import converted, record_of
+from coord.zookeeper.export import _stored, state_in, write_snapshot
 from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
 from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER, StoredZnode, scratch_tree
@@ -31,3 +33,20 @@ def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):
         path.write_bytes(snapshot_of(1, 4))
         read_snapshot(tree, path, 0, lambda *_: None)
         assert {each for each, _znode in tree.znodes()} == {b"/", b"/0", b"/zookeeper"}
+
+
+def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.zookeeper.export._TOLD_EVERY", 3)
+    monkeypatch.setattr("coord.zookeeper.snapshots._TOLD_EVERY", 3)
+    path, written, read = tmp_path / "snapshot.0", [], []
+    path.write_bytes(snapshot_of(3, 40))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, lambda *told: read.append(told))
+        assert read == [(path.stat().st_size,) * 2]
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+        with state_in(backup, tmp_path, print) as store, path.open("wb") as file:
+            assert write_snapshot(file, store, lambda *told: written.append(told)) == (6, 40)
+        read_snapshot(tree, path, 0, print)
+        assert [each for each, znode in tree.znodes() if znode.data] == [b"/0", b"/1", b"/2"]
+    assert written == [(3, 6), (6, 6)]

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from coord.cli.importing import import_
 from coord.zookeeper import backup
+from coord.zookeeper.folder import MissingFiles, newest_snapshot
 from coord.zookeeper.snapshots import HEAD, STORED_STAT, read_snapshot
 from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import scratch_tree
@@ -83,3 +84,37 @@ def test_an_import_does_not_hold_the_snapshot_in_memory(tmp_path, monkeypatch, s
     assert "1003 znodes" in done.output
     assert peak < len(data) / 2
     assert not list(tmp_path.glob(".*"))
+
+
+def resealed(snapshot):
+    data = snapshot[:-13]
+    return data + adler32(data).to_bytes(8) + snapshot[-5:]
+
+
+WHOLE = snapshot_of(2, 1)
+DAMAGED = {
+    "another magic": ("", b"ZKLG" + WHOLE[4:], "is not a ZooKeeper snapshot"),
+    "no parent": ("", resealed(WHOLE.replace(b"/zookeeper", b"/zoo/eeper")), "is damaged, or"),
+    "no slash": ("", resealed(WHOLE.replace(b"/zookeeper", b"zzookeeper")), "is damaged, or"),
+    "a length of -2": (
+        "",
+        resealed(WHOLE.replace(b"/1\0\0\0\1\0", b"/1\xff\xff\xff\xfe")),
+        "is damaged, or",
+    ),
+    "gzip's checksum, far behind the znodes": (
+        ".gz",
+        gzip.compress(WHOLE + bytes(3 << 20), 1)[:-8] + bytes(8),
+        "is damaged, or",
+    ),
+}
+
+
+@pytest.mark.parametrize(("suffix", "data", "why"), DAMAGED.values(), ids=DAMAGED)
+def test_a_damaged_snapshot_is_passed_over_only_for_an_older_one(tmp_path, suffix, data, why):
+    (tmp_path / f"snapshot.9{suffix}").write_bytes(data)
+    with scratch_tree(tmp_path) as tree:
+        with pytest.raises(MissingFiles, match=f"holds no whole snapshot: .*{why}[^;]*$"):
+            newest_snapshot(tree, tmp_path, print)
+        (tmp_path / "snapshot.5").write_bytes(WHOLE)
+        (told,) = newest_snapshot(tree, tmp_path, print)
+        assert (why in told, tree.zxid) == (True, 5)

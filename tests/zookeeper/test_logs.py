@@ -5,11 +5,23 @@ from zlib import adler32
 import pytest
 
 from coord import jute
+from coord.storage.errors import StorageError
 from coord.wire.numbers import OpCode
+from coord.wire.records import Acl, Id
 from coord.zookeeper.folder import MissingFiles, follow_logs
 from coord.zookeeper.snappy import _expanded
-from coord.zookeeper.transactions import Create, DamagedFile, Delete, Header, Multi, Part
-from coord.zookeeper.tree import scratch_tree
+from coord.zookeeper.transactions import (
+    CloseSession,
+    Create,
+    DamagedFile,
+    Delete,
+    Header,
+    Multi,
+    Part,
+    SetAcl,
+    SetData,
+)
+from coord.zookeeper.tree import scratch_tree, stored_acl
 
 EPOCH = 1 << 32
 
@@ -21,8 +33,8 @@ def tree(tmp_path):
         yield tree
 
 
-def create(path, creates=1):
-    return OpCode.CREATE, jute.encode(Create(path, b"", None, False, creates))
+def create(path, creates=1, *, is_ephemeral=False):
+    return OpCode.CREATE, jute.encode(Create(path, b"", None, is_ephemeral, creates))
 
 
 def write_log(folder, transactions):
@@ -83,3 +95,85 @@ def test_a_failed_multi_changes_nothing(tree, tmp_path):
 
 def test_a_snappy_reference_may_overlap_its_own_output():
     assert _expanded(b"\x07\x04ab\x12\x02\x00") == b"abababa"
+
+
+@pytest.mark.parametrize(("size", "told"), [(60, b"\xec"), (61, b"\xf0<"), (300, b"\xf4\x2b\x01")])
+def test_a_long_snappy_literal_has_its_size_in_further_bytes(size, told):
+    length = bytes([(size + 1) & 0x7F | 0x80, (size + 1) >> 7])
+    assert _expanded(length + told + b"x" * size + b"\0y") == b"x" * size + b"y"
+
+
+@pytest.mark.parametrize(
+    ("block", "why"),
+    [
+        (b"\x03\x04ab", "has 2 bytes, and should have 3"),
+        (b"\x07\x04ab\x12\x03\x00", "repeats what is not there"),
+        (b"\x07\x04ab\x12\x00\x00", "repeats what is not there"),
+        (b"\x80" * 5 + b"\0", "has no length"),
+    ],
+)
+def test_a_damaged_snappy_block_is_refused(block, why):
+    with pytest.raises(ValueError, match=why):
+        _expanded(block)
+
+
+def test_each_part_of_a_multi_is_replayed_with_the_versions_that_it_carries(tree, tmp_path):
+    acl = (Acl(1, Id("ip", "10.0.0.1")),)
+    parts = (
+        Part(*create(b"/a")),
+        Part(OpCode.CHECK, b""),
+        Part(OpCode.SET_DATA, jute.encode(SetData(b"/a", b"new", 4))),
+    )
+    set_acl = OpCode.SET_ACL, jute.encode(SetAcl(b"/a", acl, 7))
+    write_log(tmp_path, {1: (OpCode.MULTI, jute.encode(Multi(parts))), 2: set_acl})
+    found = replayed(tree, tmp_path)[b"/a"]
+    assert (found.data, found.version, found.mzxid) == (b"new", 4, 1)
+    assert (found.acl, found.aversion) == (stored_acl(acl), 7)
+
+
+def test_a_create_below_a_znode_that_the_snapshot_has_lost_already_is_skipped(tree, tmp_path):
+    write_log(tmp_path, {1: create(b"/gone/a")})
+    assert [*replayed(tree, tmp_path)] == [b"/"]
+
+
+@pytest.mark.parametrize(
+    ("body", "left"), [(b"", [b"/", b"/named"]), (jute.encode(CloseSession((b"/named",))), [b"/"])]
+)
+def test_a_session_ends_with_what_it_owns_and_what_a_newer_server_names(tree, tmp_path, body, left):
+    owned = create(b"/owned", is_ephemeral=True)
+    write_log(tmp_path, {1: owned, 2: create(b"/named"), 3: (OpCode.CLOSE_SESSION, body)})
+    found = replayed(tree, tmp_path)
+    assert ([*found], found[b"/"].pzxid) == (left, 3)
+
+
+def test_a_log_that_was_never_written_is_empty(tree, tmp_path):
+    (tmp_path / "log.1").write_bytes(bytes(100))
+    assert [*replayed(tree, tmp_path)] == [b"/"]
+
+
+@pytest.mark.parametrize(
+    ("data", "why"),
+    [
+        (b"ZKSN" + bytes(100), "is not a ZooKeeper log"),
+        (b"ZKLG" + bytes(12) + adler32(b"x").to_bytes(8) + b"\0\0\0\1xB", "without a header"),
+    ],
+)
+def test_a_file_that_is_no_log_is_refused(tree, tmp_path, data, why):
+    (tmp_path / "log.1").write_bytes(data)
+    with pytest.raises(DamagedFile, match=why):
+        replayed(tree, tmp_path)
+
+
+def test_a_transaction_that_cannot_be_read_is_named(tree, tmp_path):
+    write_log(tmp_path, {1: (OpCode.CREATE, b"\0")})
+    with pytest.raises(DamagedFile, match="a transaction, 0x1, that no server"):
+        replayed(tree, tmp_path)
+
+
+def test_a_full_disk_below_the_scratch_tree_is_an_error_of_storage(tmp_path):
+    def fill(tree):
+        tree._run("PRAGMA max_page_count = 1")
+        tree.put_empty(b"/" + bytes(100_000))
+
+    with pytest.raises(StorageError, match="full"), scratch_tree(tmp_path) as tree:
+        fill(tree)
