@@ -178,7 +178,6 @@ class ZnodeTree:
         self.put(path, StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
     def _apply(self, header: Header, kind: int, body: bytes) -> None:
-        """Kinds that are not listed change nothing: a check, or a refused request."""
         match kind:
             case OpCode.CREATE | OpCode.CREATE2:
                 created, _ = jute.decode(Create, body)
@@ -203,6 +202,8 @@ class ZnodeTree:
                 self.open_session(header.session, jute.decode(OpenSession, body)[0].timeout_ms)
             case OpCode.CLOSE_SESSION:
                 self._close(header, body)
+            case _:  # a check, or a refused request
+                pass
 
     def _apply_all(self, header: Header, multi: Multi) -> None:
         if all(part.kind != OpCode.ERROR for part in multi.parts):

@@ -48,5 +48,5 @@ def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_p
         with state_in(backup, tmp_path, print) as store, path.open("wb") as file:
             assert write_snapshot(file, store, lambda *told: written.append(told)) == (6, 40)
         read_snapshot(tree, path, 0, print)
-        assert [each for each, znode in tree.znodes() if znode.data] == [b"/0", b"/1", b"/2"]
+        assert [len(znode.data) for _path, znode in tree.znodes()] == [40] * 5 + [0]
     assert written == [(3, 6), (6, 6)]
