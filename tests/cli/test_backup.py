@@ -1,13 +1,21 @@
 """What `coord backup` and `coord restore` refuse, and in which words."""
 
+import io
+import json
 import os
 from datetime import UTC, datetime, timedelta, timezone
 
+import pytest
 from click.testing import CliRunner
 
+from coord.cli import backup_file
 from coord.cli.backup import backup
 from coord.cli.backup_file import opened
 from coord.cli.restore import restore
+from coord.wire.errors import BadArguments
+from tests.storage.test_archive_damage import kept
+
+__all__ = ["kept"]
 
 
 def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
@@ -57,3 +65,36 @@ def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tm
         slow.write(b"ended last")
     assert path.read_bytes() == b"begun first, ended last"
     assert list(tmp_path.iterdir()) == [path]
+
+
+def test_a_stopped_replica_is_backed_up_to_standard_output_and_checked(kept, tmp_path):
+    done = CliRunner().invoke(backup, ["-", "--data", str(tmp_path / "replica")])
+    assert done.exit_code == 0
+    checked = CliRunner().invoke(backup, ["check", "--json", "-"], done.stdout_bytes)
+    assert f"-: zxid 0x{json.loads(checked.stdout)['zxid']:x}," in done.stderr
+
+
+def test_the_periods_of_a_folder_as_json(kept):
+    [whole] = json.loads(kept.check("--json").stdout)
+    assert (whole["is_cut"], whole["damage"]) == (False, None)
+    kept.logs[-1].unlink()
+    [cut] = json.loads(kept.check("--json").stdout)
+    assert (cut["is_cut"], cut["since"]) == (True, whole["since"])
+    assert kept.logs[-1].name in cut["damage"]
+    assert (cut["last"], cut["until_ms"]) == (whole["last"] - 4, whole["until_ms"] - 4000)
+
+
+@pytest.mark.parametrize(("is_seekable", "attempts"), [(True, 5), (False, 1)])
+async def test_a_download_is_tried_again_only_into_a_file(monkeypatch, is_seekable, attempts):
+    tried = []
+
+    async def lose_the_server(*_):
+        tried.append(1)
+        raise BadArguments
+
+    monkeypatch.setattr(backup_file, "_copy_once", lose_the_server)
+    target = io.BytesIO()
+    target.seekable = lambda: is_seekable
+    with pytest.raises(BadArguments):
+        await backup_file.copy(None, target, print)
+    assert len(tried) == attempts

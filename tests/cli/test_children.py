@@ -2,14 +2,22 @@
 
 import os
 import signal
+import subprocess
+from types import SimpleNamespace
 
 import pytest
+import trio
+from click.testing import CliRunner
 
+from coord.cli import dev, hangups, jobs
 from coord.cli.dev import _EndedError, _Ensemble
 from coord.cli.groups import GroupChild
 from coord.cli.hangups import _reopen
+from coord.cli.hold import Holding
 from coord.cli.jobs import JobChild
 from coord.cli.running import refuse_missing
+from coord.cli.watch import Watching
+from coord.wire.address import Address
 
 
 @pytest.mark.parametrize("kind", [GroupChild, JobChild])
@@ -49,3 +57,158 @@ def test_dev_raises_an_early_signal_once(tmp_path):
                 ensemble.pause(0)
             ensemble.pause(0)
     assert signal.getsignal(signal.SIGTERM) == before
+
+
+class NotedChild:
+    """Stands for a child of `coord lock`, or for a replica's process, and notes its signals."""
+
+    group = 7
+
+    def __init__(self, returncode=None):
+        self.returncode, self.signals = returncode, []
+        self.signal = self.send_signal = self.signals.append
+
+    def poll(self):
+        return self.returncode
+
+    def wait(self, timeout=None):
+        if self.returncode is None and timeout is not None:
+            raise subprocess.TimeoutExpired("replica", timeout)
+
+    def kill(self):
+        self.signals.append(signal.SIGKILL)
+
+
+def test_dev_kills_only_the_replica_that_does_not_stop(tmp_path):
+    processes = {1: NotedChild(), 2: NotedChild(0)}
+    with _Ensemble(tmp_path, [], [], [], [], processes):
+        pass
+    assert processes[1].signals == [signal.SIGTERM, signal.SIGKILL]
+    assert processes[2].signals == [signal.SIGTERM]
+
+
+def test_dev_reports_each_exit_once_and_returns_after_the_last(tmp_path, monkeypatch, capsys):
+    processes = {1: NotedChild(), 2: NotedChild(3)}
+    monkeypatch.setattr(_Ensemble, "pause", lambda *_: setattr(processes[1], "returncode", 0))
+    _Ensemble(tmp_path, [], [], [], [], processes).wait()
+    ended = ["replica 2 ended with status 3", "replica 1 ended with status 0"]
+    assert capsys.readouterr().out.splitlines() == ended
+
+
+@pytest.mark.parametrize(("status", "words"), [(2, "ended with status 2"), (None, "did not serve")])
+def test_dev_gives_up_on_replicas_that_do_not_serve(tmp_path, monkeypatch, capsys, status, words):
+    monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: NotedChild(status))
+    monkeypatch.setattr(dev, "_prctl", print)  # no guardian is needed
+    monkeypatch.setattr(dev, "_serves", lambda _place: False)
+    monkeypatch.setattr(dev, "SERVES_WITHIN_S", -1)
+    ensemble = _Ensemble(tmp_path, [], [Address("a", 1)], [Address("a", 2)], [])
+    with pytest.raises(SystemExit, match="2"), ensemble:
+        ensemble.start([], {})
+    assert words in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("has_child", "number", "ends"),
+    [(True, signal.SIGUSR1, False), (True, signal.SIGTERM, True), (False, signal.SIGUSR1, True)],
+)
+def test_watch_goes_on_only_after_a_user_signal_for_its_command(has_child, number, ends):
+    watching = Watching(hosts="a:1", path="/", command=(), as_json=False, once=False, fail=False)
+    child = NotedChild()
+    watching._child = child if has_child else None
+    assert watching._take(number) == (not has_child)
+    assert child.signals == [number] * has_child
+    assert watching._signal == (number if ends else 0)
+
+
+async def test_watch_says_why_its_command_cannot_start(tmp_path, capsys):
+    flags = {"as_json": False, "once": False, "fail": False}
+    watching = Watching(hosts="a:1", path="/", command=[str(tmp_path / "gone")], **flags)
+    await watching._handle(None)
+    assert watching._status == 127
+    assert capsys.readouterr().err.endswith("gone: No such file or directory\n")
+
+
+async def test_lock_kills_its_command_when_the_guardian_is_dead(autojump_clock):
+    options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
+    holding = Holding(hosts="a:1", path="/", command=(), what="lock", **options)
+    child, answers = NotedChild(), iter([True, True, False])
+    guard = SimpleNamespace(tell=lambda _line: next(answers))
+    await holding._prolong(SimpleNamespace(seconds_left=lambda: 5), child, guard, 1)
+    assert child.signals == [signal.SIGKILL]
+    assert trio.current_time() <= 2
+
+
+@pytest.mark.parametrize(
+    ("had_terminal", "has_terminal", "left_ago_s", "ends"),
+    [
+        (True, False, 0.4, True),
+        (True, False, 0.6, False),
+        (True, True, 0.4, False),
+        (False, False, 0.4, False),
+    ],
+)
+def test_sighup_ends_a_command_once_and_only_if_its_terminal_has_just_closed(
+    monkeypatch, had_terminal, has_terminal, left_ago_s, ends
+):
+    raised = []
+    monkeypatch.setattr(signal, "getsignal", lambda _number: signal.SIG_DFL)
+    monkeypatch.setattr(signal, "raise_signal", raised.append)
+    monkeypatch.setattr(hangups, "time", SimpleNamespace(monotonic=lambda: 100))
+    monkeypatch.setattr(hangups, "_session_leader", lambda: None)
+    monkeypatch.setattr(hangups, "_has_terminal", lambda: had_terminal)
+    handler = hangups.Hangups()
+    monkeypatch.setattr(hangups, "_has_terminal", lambda: has_terminal)
+    handler._left_s = 100 - left_ago_s
+    for _ in range(2):
+        handler._come(signal.SIGHUP, None)
+    os.close(handler._wake)
+    with open(handler._woken, "rb") as requests_to_reopen:
+        expected = ([signal.SIGTERM], b"") if ends else ([], b"..")
+        assert (raised, requests_to_reopen.read()) == expected
+
+
+def test_a_log_that_cannot_be_reopened_is_warned_of(tmp_path, caplog):
+    caplog.set_level("INFO")
+    with (tmp_path / "log").open("wb") as log:
+        hangups.Hangups._open_logs(SimpleNamespace(_logs={log.fileno(): f"{tmp_path}/gone/log"}))
+    [message] = caplog.messages
+    assert message.endswith("gone/log: No such file or directory; lines go to the old file")
+
+
+class NotedKernel:
+    """Stands for Windows' kernel32, and notes the names of the calls."""
+
+    def __init__(self):
+        self.calls = []
+
+    def __getattr__(self, name):
+        def call(*arguments):
+            limit = f" {arguments[2][4]:x}" if name == "SetInformationJobObject" else ""
+            self.calls.append(name + limit)
+            return 1
+
+        return call
+
+
+def test_on_windows_a_child_runs_only_inside_a_job_that_kills_it(monkeypatch):
+    kernel = NotedKernel()
+    monkeypatch.setattr(jobs, "_kernel", kernel)
+    monkeypatch.setattr(jobs, "_library", lambda _name: kernel)
+    job = jobs.Job(SimpleNamespace(pid=7, _handle=8))
+    jobs.signal_job(7, signal.SIGTERM)
+    jobs.signal_job(7, jobs.KILL)
+    job.close(spares=False)
+    job.close(spares=True)
+    assert kernel.calls == [
+        *("CreateJobObjectW", "SetInformationJobObject 2000"),
+        *("AssignProcessToJobObject", "NtResumeProcess"),
+        "GenerateConsoleCtrlEvent",
+        *("OpenJobObjectW", "TerminateJobObject", "CloseHandle"),
+        "CloseHandle",
+        *("SetInformationJobObject 0", "CloseHandle"),
+    ]
+
+
+def test_dev_refuses_a_host_that_is_no_address():
+    done = CliRunner().invoke(dev.dev, ["--host", "a b"])
+    assert (done.exit_code, done.stderr.startswith("coord: --host")) == (2, True)

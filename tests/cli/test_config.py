@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from coord.cli import config as module
 from coord.cli.config import config
 from coord.client import ConnectionLoss, NoAuth
 from coord.publishing.edits import ChangedMeanwhile, PublishError
@@ -16,6 +17,11 @@ async def prepare(zk):
     await zk.create("/app")
     for name, data in BEFORE.items():
         await zk.create(f"/app/{name}", data)
+
+
+async def change_meanwhile(zk):
+    await prepare(zk)
+    await zk.set("/app/port", b"9")
 
 
 @pytest.fixture
@@ -60,10 +66,6 @@ def test_the_plan_of_diff_approves_apply(kit):
 
 
 def test_a_znode_that_changes_while_the_user_decides_stops_all_writes(kit):
-    async def change_meanwhile(zk):
-        await prepare(zk)
-        await zk.set("/app/port", b"9")
-
     kit.preparations = [prepare, change_meanwhile]
     status, lines = kit.run(config, "apply app /app --yes")
     assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
@@ -116,3 +118,34 @@ def test_an_error_is_one_line_and_never_looks_like_a_difference(
     monkeypatch.setattr("coord.cli.reviewing.run_connected", fail)
     for command, status in (("diff", of_diff), ("apply", of_apply)):
         assert kit.run(config, f"{command} app /app --hosts a:1") == (status, [f"coord: {words}"])
+
+
+@pytest.fixture
+def one_by_one(monkeypatch):
+    """Each change takes a transaction of its own."""
+    monkeypatch.setattr(module, "transactions_of", lambda edits, *_: ([each] for each in edits))
+
+
+@pytest.mark.usefixtures("one_by_one")
+def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
+    kit.preparations = [prepare, change_meanwhile]
+    status, lines = kit.run(config, "apply app /app --yes")
+    assert "this takes 2 transactions: clients may see the states between them" in lines
+    assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
+
+
+@pytest.mark.usefixtures("one_by_one")
+@pytest.mark.parametrize(
+    ("error", "note"),
+    [
+        (NoAuth, "the first 1 of 2 changes were written"),
+        (ConnectionLoss, "`coord config diff` shows what is left to write"),
+    ],
+)
+def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
+    async def commit(_zk, edits):
+        if edits[0].path == "/app/port":
+            raise error
+
+    monkeypatch.setattr(module, "commit", commit)
+    assert kit.run(config, "apply app /app --yes")[1][-1].endswith(f"; {note}")

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.quorum import quorum
-from coord.cli.slots import uncommitted_slots, voted_slots
+from coord.cli.slots import slot_record, uncommitted_slots, voted_slots
 from tests.pages import blocks, page
 
 MAJORITIES = "choose(2, 0, 1, 2)"
@@ -135,3 +135,17 @@ def test_votes_without_the_leader_show_what_a_fast_quorum_can_still_decide() -> 
     assert voted_slots(rows[:2])[0].registers == ({1: "a1b2", 2: "a1b2", 3: "?"},)
     many = {"coord_quorums": "simple L=15 R=13 F=18", "coord_voters": " ".join(map(str, range(25)))}
     assert voted_slots([row | many for row in rows]) == []  # more quorums than can be shown
+
+
+def test_epochs_before_the_adopted_one_are_unknown_also_in_json():
+    one = replica(1, adopted=E1, promised=E1, entries=f"8:{E1}")
+    two = replica(2, adopted=E2, promised=E2, entries="", durable=7)
+    told = slot_record(*uncommitted_slots([one, two]))
+    assert (told["slot"], told["epochs"], told["votes"]) == (8, ["1.1", "2.2"], False)
+    assert told["registers"] == [["1.1", "?", "?"], ["_", "_", "?"]]
+
+
+def test_many_quorums_are_only_counted_and_nil_frees_the_next_write(tmp_path):
+    said = explain(tmp_path, written(["- " * 6], {"R0": "choose(3, 0, 1, 2, 3, 4, 5)"})).output
+    assert "20 x No" in said
+    assert said.endswith("any value may be written next\n")

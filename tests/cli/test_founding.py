@@ -86,7 +86,7 @@ def test_a_moment_must_be_well_formed_and_needs_a_folder(kept, options, words):
 
 
 def test_only_a_time_after_the_last_write_is_warned_of(kept):
-    late = "2025-12-31T00:00"
+    late = "2024-01-01T00:00"
     for options in ((), ("--at", kept.time), ("--zxid", hex(kept.zxid)), ("--at", late)):
         value, said = kept.restore(*options)
         assert (value, "later writes are not restored" in said) == (9, late in options)

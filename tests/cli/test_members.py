@@ -274,3 +274,33 @@ async def test_a_member_with_a_leader_may_take_long_and_votes_only_then(
     line = "server.4=d:2888:2888:participant;d:2181"
     assert ensemble.changes == [(1, f"{line}\nquorums=majority", "2")]
     assert trio.current_time() > module.SILENCE_S
+
+
+def test_a_replica_with_a_new_disk_is_readmitted(kit, monkeypatch):
+    async def show_and_change(_self, joining):
+        print(joining)
+
+    monkeypatch.setattr(module, "_member", lambda *_: SimpleNamespace(is_whole=False))
+    monkeypatch.setattr(ReconfigClient, "show_and_change", show_and_change)
+    assert kit.run(member, "readmit 2") == (0, ["server.2.disk=new", "replica 2 votes again"])
+
+
+def test_a_refusal_after_a_good_preview_is_not_taken_for_a_lost_reply(kit, monkeypatch):
+    ask = ReconfigClient._ask
+
+    async def refuse_the_change(self, wanted, *, is_trial):
+        reply = await ask(self, wanted, is_trial=True)
+        return reply if is_trial else attrs.evolve(reply, refusal="too late")
+
+    monkeypatch.setattr(ReconfigClient, "_ask", refuse_the_change)
+    for command, words in (
+        (member, "remove 3"),
+        (member, "role 3 observer"),
+        (member, f"move 3 {AT} --no-check"),
+        (quorum, "set 'simple L=3 R=1'"),
+        (settings, "--no-ttl"),
+        (settings, "--super-digest ''"),
+        (settings, "--digest-algorithm SHA3-256"),
+    ):
+        status, lines = kit.run(command, words)
+        assert (status, lines[-1]) == (1, "coord: refused: too late"), words

@@ -2,7 +2,8 @@
 
 import os
 from contextlib import nullcontext
-from signal import SIGUSR1
+from signal import SIGTERM, SIGUSR1
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -179,3 +180,26 @@ async def test_a_failure_before_the_first_copy_or_after_the_switch_ends_the_comm
 
     with pytest.raises(QuotaExceeded):
         await BrokenMigration(ClientConfig("a:1"), ClientConfig("b:1"), print)._move_apart()
+
+
+async def test_a_znode_that_cannot_be_read_stops_the_migration(moving, monkeypatch):
+    monkeypatch.setattr(module.Copy, "hidden", lambda _self: ["/secret"])
+    with pytest.raises(NoAuth, match="/secret cannot be read in full"):
+        await moving.migration._move()
+
+
+async def test_a_report_names_a_fault_of_the_copy_and_dropped_clients(moving, monkeypatch):
+    moving.migration._copy = SimpleNamespace(behind=3, fault="/a is too long")
+    dropped = iter([True, False])
+    monkeypatch.setattr(module.ClientRelay, "take_found_nobody", lambda _self: next(dropped))
+    with trio.move_on_after(11):
+        await moving.migration._report()
+    line = "3 operations behind; 0 clients use the relay; /a is too long"
+    assert moving.lines == [f"{line}; others were dropped because no server accepts them", line]
+
+
+async def test_sigterm_ends_the_command(moving):
+    await moving.after(0, SIGTERM)
+    with trio.fail_after(1):
+        await moving.migration._handle_signals()
+    assert moving.lines == []

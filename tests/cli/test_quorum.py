@@ -116,6 +116,7 @@ def test_delays_are_a_matrix_in_a_file(tmp_path):
         (("plan", "--replicas", "13"), "13"),
         (("plan", "--replicas", "3", "--mttf", "soon"), "'soon' is no time: write"),
         (("plan", "--replicas", "3", "--p", "1"), "1"),
+        (("plan", "--replicas", "3", "--mttr", "0"), "0 is not a usable duration"),
         (("whatif", "majority", "--down", "two"), "write ids"),
         (("check", "majority", "--replicas", "0"), "0"),
         (("whatif", "majority", "--down", "9"), "not among the voters"),
@@ -197,3 +198,23 @@ def test_a_command_warns_of_a_size_that_has_no_effect(command, exit_code):
         done = CliRunner().invoke(main, command.format(f"'simple L=2 {size}=2'"))
         assert done.exit_code == exit_code, done.output
         assert ("warning: RF= has no effect" in done.output) is is_warned
+
+
+def test_the_steps_of_a_migration_as_json_and_when_there_are_none():
+    [step] = told("migrate", "majority", "majority", "--replicas", "4", "--new-replicas", "3")
+    assert (step["command"], step["quorums"]) == ("coord member remove 4", "majority")
+    assert not step["obstacle"]
+    assert run("migrate", "majority", "majority").endswith("nothing is to be changed\n")
+
+
+@pytest.mark.parametrize("command", [("plan",), ("check", "majority")])
+def test_delays_must_have_a_row_for_each_replica(tmp_path, command):
+    (tmp_path / "delays").write_text(DELAYS)
+    run(*command, "--replicas", "4", "--delays", str(tmp_path / "delays"), exit_code=2)
+
+
+def test_a_plan_says_how_many_rows_it_leaves_out(monkeypatch):
+    monkeypatch.setattr("coord.cli.quorum.ROWS", 1)
+    more = len(told("plan", "--replicas", "4")) - 1
+    assert f"\n{more} more with --all\n" in run("plan", "--replicas", "4")
+    assert "more with --all" not in run("plan", "--replicas", "4", "--all")

@@ -21,7 +21,7 @@ from coord.cli.servers import shown
 from coord.cli.shell.nodes import dump
 from coord.cli.shell.output import Output
 from coord.cli.status import _share_by_votes
-from coord.cli.znode import data_record
+from coord.cli.znode import data_record, record
 from coord.quorums import parse
 from tests.zookeeper.test_folder import snapshot_of
 
@@ -110,3 +110,22 @@ def test_a_hex_dump_shows_no_control_character():
 def test_each_listed_command_can_be_loaded(monkeypatch):
     monkeypatch.setattr("coord.cli.main.lasting_imports", nullcontext)  # it freezes the heap
     assert [main.get_command(None, name).name for name in COMMANDS] == list(COMMANDS)
+
+
+def test_an_unexpected_error_keeps_its_traceback():
+    with pytest.raises(KeyError), explained({ValueError: (1, str)}):
+        raise KeyError
+
+
+def test_export_names_what_zookeeper_must_be_configured_with(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("coord.cli.export.FRAME_BYTES_MAX", -1)
+    (tmp_path / "snapshot.0").write_bytes(snapshot_of(2, 4))
+    CliRunner().invoke(import_, ". backup --digest-algorithm SHA3-256")
+    said = CliRunner().invoke(export, "backup out").stdout
+    assert "digestAlg=SHA3-256 into each zoo.cfg" in said
+    assert "start them with -Djute.maxbuffer=" in said
+
+
+def test_a_missing_znode_as_json():
+    assert record("/a", None) == {"path": "/a", "exists": False}

@@ -1,10 +1,15 @@
 """How the end of a replica is told."""
 
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
 import pytest
+import trio
 
 from coord.cli.joining import joined
 from coord.cli.serving import STOPPED, UNUSABLE, joining, reasons
 from coord.server import StartError, StopError
+from coord.wire.requests import MemberTold
 from tests.storage.test_backups import config
 
 
@@ -41,3 +46,28 @@ def test_a_fault_of_coord_is_one_line_that_shows_where_it_is():
     status, [line] = reasons(ExceptionGroup("", [raised.value]))
     assert status == STOPPED
     assert "KeyError: 'gone' (cli/test_serve.py:" in line
+
+
+async def test_a_new_replica_asks_until_it_gets_the_members(
+    tmp_path, monkeypatch, caplog, autojump_clock
+):
+    failures = [OSError("refused"), OSError("refused"), trio.TooSlowError()]
+    members = [MemberTold(7, "observer", "g:1", "", is_whole=False, is_level=True)]
+
+    @asynccontextmanager
+    async def connect(_hosts):
+        if failures:
+            raise failures.pop(0)
+        yield
+
+    async def alter(*_, is_trial):
+        assert is_trial
+        return SimpleNamespace(after=SimpleNamespace(members=members))
+
+    monkeypatch.setattr("coord.client.connect", connect)
+    monkeypatch.setattr("coord.cli.joining.alter", alter)
+    found = await joined(config(tmp_path, join="a:1"))
+    assert [(each.id, each.role) for each in found.replicas] == [(1, "voter"), (7, "observer")]
+    refused, silent, outside = caplog.messages  # a reason is not repeated
+    assert (refused.endswith("refused"), silent.endswith("no answer within 5 s")) == (True, True)
+    assert "coord member add 1 " in outside

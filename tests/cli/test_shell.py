@@ -147,6 +147,43 @@ delquota /q
 listquota /q | quota for /q does not exist.
 ls /zookeeper/quota
 """,
+    "wrong usage": """
+create -p /q/a | /q/a
+create -c -e /a | coord: a container cannot be *
+create -c -s /a | coord: a container cannot be *
+create -t 5 -e /a | coord: a TTL znode cannot be *
+create -t 5 -c /a | coord: a TTL znode cannot be *
+deleteall -b 0 /q | coord: a batch holds at least one znode
+ls -w /none | coord: ls: NoNode: -w /none
+stat /none | coord: stat: NoNode: /none
+help frob | coord: unknown command 'frob'
+addWatch -m OTHER /q | coord: a mode is PERSISTENT or PERSISTENT_RECURSIVE, not 'OTHER'
+printwatches maybe | coord: write: printwatches on|off
+reconfig | coord: name the change with *
+reconfig -members a -file b | coord: * exclude each other
+reconfig -members a -remove 1 | coord: * exclude each other
+setquota /q | coord: write: setquota *
+setquota -n 1 -b 1 /q | coord: write: setquota *
+setquota -n 1 / | coord: / cannot have a quota
+setquota -n 1 /zookeeper/quota | coord: /zookeeper/quota cannot have a quota
+setquota -n 1 /none | coord: setquota: NoNode: *
+listquota /none | coord: listquota: NoNode: /none
+delquota /q | coord: quota for /q does not exist
+setquota -n 1 /q/a
+setquota -n 1 /q | coord: /q has a child /q/a which has a quota
+ls / | q | zookeeper
+""",
+    "a second watch adds no event, and a deletion ends each": """
+create /a x | /a
+ls -w /a
+ls -w /a
+delete /a | event: NodeDeleted /a
+create /a x | /a
+get -w /a | x
+get -w /a | x
+delete /a | event: NodeDeleted /a
+version | coord CLI version: ?*
+""",
     "history": """
 create -s /a/ x | coord: create: NoNode: -s /a/ x
 create -s /b x | /b0000000000
@@ -403,3 +440,62 @@ async def test_nothing_is_done_of_a_file_in_an_unknown_encoding(shell, capfd):
     names, fault = await outcome(shell, capfd, "ls /")
     assert names == "zookeeper"
     assert fault.startswith("coord: the script: line 2 is not in UTF-8: it has the byte 0xeb")
+
+
+async def test_a_version_may_be_a_word_and_the_stat_is_shown_on_request(shell, capfd):
+    said = await outcome(shell, capfd, "create -p /a/b", "ls -s /a", "stat /a")
+    assert said[:2] == ["/a/b", "b"]
+    assert said[2:13] == said[13:]
+    assert said[-1] == "numChildren = 1"
+    for line in ("delete /a/b 7", "delete -v 0 /a/b 7", "set /a x 7", "delete -r -v 7 /a"):
+        assert "BadVersion" in (await outcome(shell, capfd, line))[0]
+    assert await outcome(shell, capfd, "delete -r /a", "ls") == ["zookeeper"]
+
+
+async def test_help_lists_all_commands_or_explains_one(shell, capfd):
+    listed = await outcome(shell, capfd, "help")
+    assert [line.split()[0] for line in listed if line[0] != " "] == sorted(COMMANDS, key=str.lower)
+    assert await outcome(shell, capfd, "help quit") == ["quit  Leave the shell."]
+
+
+async def test_reconfig_passes_its_options_on(shell, capfd, monkeypatch, tmp_path):
+    asked = []
+
+    async def reconfig(zk, **options):
+        asked.append(tuple(options.values()))
+        return await zk.get("/")
+
+    monkeypatch.setattr(Client, "reconfig", reconfig)
+    (tmp_path / "f").write_text("version=1\n server.1=a\nserver.2=b \n")
+    for options in ("-add s -remove 2 -v 1f", "-members s", f"-file {tmp_path}/f"):
+        said = await outcome(shell, capfd, f"reconfig {options}")
+        assert said[0] == "Committed new configuration:"
+    members = "server.1=a,server.2=b"
+    assert asked == [("s", "2", None, 31), (None, None, "s", -1), (None, None, members, -1)]
+
+
+async def test_config_shows_the_members_or_only_their_client_addresses(shell, capfd, monkeypatch):
+    text = "server.1=a:2888:3888:participant;a:2181\nversion=1"
+
+    async def get_config(zk):
+        return (await zk.get("/"))._replace(data=text.encode())
+
+    monkeypatch.setattr(Client, "get_config", get_config)
+    assert await outcome(shell, capfd, "config", "config -c") == [*text.split("\n"), "a:2181"]
+
+
+@pytest.mark.parametrize("has_bar", [False, True])
+async def test_deleteall_also_deletes_what_others_create_meanwhile(
+    shell, capfd, monkeypatch, has_bar
+):
+    async def outdated_paths(*_):
+        return ["/a", "/a/b"]
+
+    await outcome(shell, capfd, "create -p /a/b/new")
+    shell.output.bar.is_shown = has_bar
+    monkeypatch.setattr("coord.cli.shell.walks.all_paths", outdated_paths)
+    assert await outcome(shell, capfd, "deleteall /a", "ls") == ["zookeeper"]
+
+
+def test_a_history_file_that_cannot_be_written_is_kept_in_memory(tmp_path):
+    assert isinstance(prompt.open_history(tmp_path), InMemoryHistory)

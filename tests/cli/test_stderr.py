@@ -9,7 +9,14 @@ from datetime import datetime
 
 import pytest
 
-from coord.cli.stderr import CHARACTERS_MAX, LINES_MAX, JsonLine, TextLine, printable
+from coord.cli.stderr import (
+    CHARACTERS_MAX,
+    LINES_MAX,
+    JsonLine,
+    TextLine,
+    logging_to_stderr,
+    printable,
+)
 
 LOG = logging.getLogger("coord.test")
 
@@ -117,3 +124,12 @@ with logging_to_stderr("info", "text"):
         [sys.executable, "-c", PATIENT + program], capture_output=True, check=True
     )
     assert done.stderr.endswith(b"INFO the disk is full\n")
+
+
+def test_a_traceback_reaches_a_standard_error_without_a_descriptor(capsys, caplog):
+    caplog.set_level("INFO")  # so that the level is restored afterwards
+    with logging_to_stderr("info", "json"):
+        LOG.info("ended", exc_info=KeyError("gone"))
+        [handler] = logging.getLogger().handlers[-1:]
+    handler._thread.join()
+    assert json.loads(capsys.readouterr().err)["traceback"] == "KeyError: 'gone'"

@@ -54,3 +54,4 @@ def test_a_compiled_module_whose_source_changed_or_went_is_outdated(package):
     for name in (*names, "unrecorded", "shared__mypyc"):
         (package / f"{name}{EXTENSION_SUFFIXES[0]}").write_bytes(b"")
     assert outdated(package) == ["coord/changed.py", "coord/gone.py", "coord/unrecorded.py"]
+    assert "compiled from other sources: install it again" in version(package)

@@ -7,8 +7,10 @@ import pytest
 from coord.console import contenders, departures
 from coord.console.departures import HoldDates
 from coord.operations.machine import StateMachine
+from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, DeleteRequest
+from tests.console.steps import ended
 from tests.console.test_pages import BOBS, Visitor, console
 from tests.episodes import twice
 from tests.replica.ensemble import ServedEnsemble
@@ -107,9 +109,10 @@ def test_readers_hold_since_the_writer_left_and_an_upgrade_since_the_other_reade
     assert stage.ages() == [(True, 3, 3), (True, 1, 1)]
 
 
-@pytest.mark.parametrize("loss", ["restart", "overrun", "eviction"])
+@pytest.mark.parametrize("loss", ["restart", "overrun", "eviction", "long path"])
 def test_a_replica_that_has_missed_the_release_gives_bounds(monkeypatch, loss):
-    monkeypatch.setattr(departures, "PARENTS_MAX", 1)
+    limit = "PARENT_BYTES_MAX" if loss == "long path" else "PARENTS_MAX"
+    monkeypatch.setattr(departures, limit, 1)
     stage = QueueStage(deletions_kept=2 if loss == "overrun" else 100)
     stage.create("/z")
     first, others = stage.join(), [stage.join(parent="/z") for _ in range(3)]
@@ -236,3 +239,23 @@ def test_a_hold_that_came_with_a_snapshot_has_bounds(stage):
     replica.clients.deletions.clear()  # a snapshot brings the state without its deletes
     replica.machine = StateMachine(replica.machine.store)
     assert stage.ages() == [(True, 0, 5)]
+
+
+def test_an_answer_stops_when_the_replica_replaces_its_tree(stage):
+    stage.join()
+    steps = stage.visitor.console.page(AdminRequest("/console/locks", "", b""))
+    next(steps)
+    replica = stage.ensemble[1].replica
+    replica.machine = StateMachine(replica.machine.store)
+    assert ended(steps).status == 503
+
+
+def test_a_lease_of_curator_from_before_a_restart_has_bounds(stage):
+    stage.create("/q/locks")
+    stage.create("/q/leases")
+    stage.join(f"{UUID}-lease-", "/q/leases")
+    stage.wait(3)
+    stage.create("/later")
+    stage.restart_console()
+    stage.wait(2)
+    assert stage.ages() == [(True, 2, 5)]

@@ -1,9 +1,16 @@
 """The quorums that the console shows."""
 
-from coord.console.ensemble import QUORUMS_SHOWN, smallest_quorums
+from types import SimpleNamespace
+
+from coord.console.ensemble import QUORUMS_SHOWN, smallest_quorums, without
 from coord.quorums import parse
 
 
 def test_quorums_that_are_not_shown_are_counted():
     side = smallest_quorums(parse("majority", range(1, 8)).replicates)
     assert (side["count"], len(side["sets"]), side["sets"][0]) == (35, QUORUMS_SHOWN, (1, 2, 3, 4))
+
+
+def test_an_observer_is_not_missed():
+    membership = SimpleNamespace(voters=(1, 2, 3))
+    assert without(4, membership, frozenset({1, 2, 3}), 1) == "Nothing would stop: it has no vote."

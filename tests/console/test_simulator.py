@@ -267,3 +267,10 @@ def test_whatever_was_done_all_agree_once_all_are_back(quorums, seed):
     written = [entry.payload.decode() for entry in run.recording.committed if entry.kind == 1]
     assert run.answered
     assert run.answered <= set(written)
+
+
+def test_a_story_that_never_ends_is_an_error_of_the_request_alone(monkeypatch):
+    monkeypatch.setattr("coord.console.simulator.RUN_MS_MAX", 10)
+    with pytest.raises(NotShownError, match="has not come to its end") as raised:
+        ended(simulator().answer({"story": "lost-leader"}))
+    assert raised.value.status == 500
