@@ -109,9 +109,13 @@ class ChromiumTab:
             raise
 
     def click(self, text: str, within: str = "body") -> None:
+        wait_for(lambda: self.try_click(text, within), f"a button {text}")
+
+    def try_click(self, text: str, within: str = "body") -> bool:
+        """Click a button if it is there; tell whether it was."""
         found = f"""[...document.querySelectorAll("{within} :is(button, summary):not(:disabled)")]
             .findLast((each) => each.checkVisibility() && each.textContent == {json.dumps(text)})"""
-        wait_for(lambda: self.run(f"((it) => (it?.click(), !!it))({found})"), f"a button {text}")
+        return bool(self.run(f"((it) => (it?.click(), !!it))({found})"))
 
     def fill(self, selector: str, text: str) -> None:
         self.run(f"document.querySelector({json.dumps(selector)}).value = {json.dumps(text)}")
@@ -131,7 +135,7 @@ class ChromiumTab:
                     options = {"clip": clip | {"scale": 1}, "captureBeyondViewport": True}
                     picture = self.call("Page.captureScreenshot", **options)["data"]
                     Path(folder, f"{name}-{screen}-{theme}.png").write_bytes(b64decode(picture))
-            wait_for(lambda w=width: not self.run(MISFITS % w), f"{name} fits", seconds=5)
+            wait_for(lambda w=width: not self.run(MISFITS % w), f"{name} fits")
 
 
 @contextmanager

@@ -22,7 +22,7 @@ class ChangingEnsemble(CoordEnsemble):
         self.founders = range(1, founders + 1)
         self.strangers: dict[int, dict[str, str]] = {}
         """Whose file says nothing of the others, and what else it says."""
-        super().__init__(folder, size, tick_ms=2000, quorums=quorums)
+        super().__init__(folder, size, quorums=quorums)
 
     def listed(self, replica: int) -> Iterable[int]:
         """Who founded the ensemble, and whoever joins it."""

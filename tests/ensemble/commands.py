@@ -97,9 +97,15 @@ class Background(subprocess.Popen[str]):
         super().__exit__(kind, error, trace)
 
 
-def start_coord(*arguments: str, **environment: str) -> Background:
+def coord_after(setup: str) -> tuple[str, ...]:
+    """The command `coord`, behind some lines of Python that lengthen a time limit."""
+    program = f"{setup}\nfrom coord.cli.main import main\nmain(prog_name='coord')"
+    return (sys.executable, "-c", program)
+
+
+def start_coord(*arguments: str, setup: str = "", **environment: str) -> Background:
     return Background(
-        [*COORD, *arguments],
+        [*(coord_after(setup) if setup else COORD), *arguments],
         cwd=ROOT,
         env=ENVIRONMENT | environment,
         stdout=subprocess.PIPE,

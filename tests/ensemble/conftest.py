@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.ensemble.probe import Probe, remove_tree
+from tests.ensemble.processes import PATIENCE_S
 from tests.ensemble.servers import CoordEnsemble, ZooKeeperEnsemble, zookeeper_missing
 
 KINDS = ("coord", "zookeeper")
@@ -30,7 +31,7 @@ def pinging(address):
         while not ended.wait(0.5):
             probe.ping()
 
-    with Probe(address, timeout_ms=20_000) as probe:
+    with Probe(address) as probe:
         thread = threading.Thread(target=ping)
         thread.start()
         try:
@@ -38,6 +39,13 @@ def pinging(address):
         finally:
             ended.set()
             thread.join()
+
+
+@pytest.fixture(autouse=True)
+def patient_commands(monkeypatch):
+    """A command that runs in this process waits for replicas that stand still."""
+    for limit in ("servers.TIMEOUT_S", "servers.CONNECTED_WITHIN_S", "asking.ANSWERED_WITHIN_S"):
+        monkeypatch.setattr(f"coord.cli.{limit}", PATIENCE_S)
 
 
 @pytest.fixture(scope="module")
@@ -49,10 +57,11 @@ def coord(tmp_path_factory):
 
 @pytest.fixture(scope="package")
 def zookeeper(tmp_path_factory):
-    """Two ZooKeeper servers, of which one leads, that all tests here share."""
+    """Two ZooKeeper servers, of which one leads, for all tests here. Sessions may be short."""
     require_zookeeper()
+    folder = tmp_path_factory.mktemp("zookeeper")
     with (
-        ZooKeeperEnsemble(tmp_path_factory.mktemp("zookeeper"), 2) as ensemble,
+        ZooKeeperEnsemble(folder, 2, minSessionTimeout=2000) as ensemble,
         pinging(ensemble.address(1)),
         pinging(ensemble.address(2)),
     ):

@@ -148,9 +148,11 @@ def verify(bodies: Sequence[BodyRun], deleted: Mapping[str, float]) -> str:
         if body.end > deleted.get(body.znode, math.inf):
             too_long = body.end - deleted[body.znode]
             raise Overlap(f"{body} ran for {too_long:.3f} s after its znode was deleted")
-    for body in late(bodies):
-        if set(body.refused_by) != {"guard", "fence"}:
-            raise Overlap(f"{body} was not refused")
+    for body, after in pairwise(bodies):
+        # The fence knows of the next holder only once that one has passed it.
+        for by, since in (("guard", after.start), ("fence", after.end)):
+            if (body.woke or 0) > since and by not in body.refused_by:
+                raise Overlap(f"{body} was not refused by the {by}")
     seen = sum(body.znode in deleted for body in bodies)
     return (
         f"{len(bodies)} bodies, {seen} seen to end before their znode,"

@@ -21,7 +21,7 @@ from kazoo.exceptions import KazooException
 from coord.storage.write_ahead import AHEAD
 from tests.ensemble.processes import wait_for
 from tests.ensemble.runs import options
-from tests.ensemble.servers import CoordEnsemble, kazoo
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble, kazoo
 from tests.storage.flips import flipped
 
 NODES = 200
@@ -169,7 +169,7 @@ class Flipping:
 
 
 def play(folder: Path, flips: int, seed: int, *, is_told: bool = False) -> Flipping:
-    with CoordEnsemble(folder, tick_ms=1000) as ensemble:
+    with CoordEnsemble(folder, tick_ms=PATIENT_MS) as ensemble:
         flipping = Flipping(ensemble, seed)
         flipping.prepare()
         rounds = 0

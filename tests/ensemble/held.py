@@ -27,6 +27,8 @@ from tests.ensemble.servers import ProcessEnsemble
 
 PROVED_SHARE = 1 - DRIFT - MARGIN - UNHEARD["sync"]
 """For which share of the session timeout one proof is good."""
+ANSWER_SHARE = 0.025
+"""For which share of it a proof may be under way."""
 ENDS_WITHIN_S = 60.0
 COMMAND = """
 import os, signal, sys, time
@@ -44,8 +46,10 @@ while True:
 
 @attrs.frozen
 class Loss:
+    heard_at: float
+    """When the servers could still hear of the holder."""
     lost_at: float
-    """When the servers could last have heard of the holder."""
+    """When they no longer could."""
     asked_at: float | None
     """When the command got SIGTERM; None: it did not."""
     ended_at: float
@@ -144,15 +148,20 @@ def lose(ensemble: ProcessEnsemble, how: str, session_s: float, folder: Path) ->
         stack.callback(second.stop)
         leader = ensemble.leader()
         wait_for(lambda: ensemble.ask(leader, "dump").count("__lock__") == 2, "another waits")
-        lost_at = time.monotonic()
+        looks = [time.monotonic()]
+
+        def has_ended() -> bool:
+            looks.append(time.monotonic())
+            return first.command_has_ended()
+
         with LOSSES[how](ensemble, first):
-            wait_for(first.command_has_ended, "the end of the command")
+            wait_for(has_ended, "the end of the command")
         status, _said = first.end()
         asked = first.times("term")
         next_at = second.wait_until_holding()
     lived = first.times("lives")
-    still_s = max((late - early for early, late in pairwise(lived)), default=0.0)
-    return Loss(lost_at, asked[0] if asked else None, lived[-1], still_s, next_at, status)
+    still_s = max(late - early for times in (lived, looks) for early, late in pairwise(times))
+    return Loss(*looks[:2], asked[0] if asked else None, lived[-1], still_s, next_at, status)
 
 
 def verify(how: str, session_s: float, loss: Loss) -> None:
@@ -164,16 +173,18 @@ def verify(how: str, session_s: float, loss: Loss) -> None:
         late_s = loss.ended_at - loss.lost_at - session_s * PROVED_SHARE
         assert late_s < loss.stood_still_s, f"{late_s:.3f} s too late: {loss}"
         # Not earlier than need be, either: a proof is at most T/6 old, and the grace comes first.
-        early_s = -late_s - session_s * (1 / 6 + GRACE_SHARE) - 0.1
+        earliest_s = session_s * (PROVED_SHARE - 1 / 6 - GRACE_SHARE - ANSWER_SHARE)
+        early_s = loss.heard_at + earliest_s - loss.ended_at
         assert early_s < loss.stood_still_s, f"{early_s:.3f} s too early: {loss}"
-        assert loss.asked_at is not None
+        # A command that stands still throughout its grace cannot note that it was asked to end.
+        assert loss.asked_at or loss.stood_still_s > session_s * GRACE_SHARE / 2, loss
         assert loss.status == 69, loss
     assert loss.next_at > loss.ended_at, loss
 
 
 def main() -> None:
     given = options(__doc__, rounds=5, session=4.0, replicas=3, ways=list(LOSSES))
-    with ensemble_of(size=given.replicas) as ensemble:
+    with ensemble_of(size=given.replicas, tick_ms=1000) as ensemble:
         for how in given.ways * given.rounds:
             loss = lose(ensemble, how, given.session, ensemble.folder)
             verify(how, given.session, loss)

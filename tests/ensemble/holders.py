@@ -100,13 +100,12 @@ class TrioHolder:
         try:
             with suppress(client.ConnectionLoss):
                 await zk.fence(FENCE).admit(held.token)
-            last = time.monotonic()
-            end = last + self._seconds()
+            end = time.monotonic() + self._seconds()
             while last < end:
-                await self.step(held)
                 if (now := time.monotonic()) - last >= margin and held.seconds_left() <= 0:
-                    break
+                    break  # it has stood still, in a step or at the fence
                 last = now
+                await self.step(held)
         finally:
             now = time.monotonic()
             if now - last < margin:

@@ -54,10 +54,12 @@ class Worker:
 
 
 @contextmanager
-def migrating(source: str, target: str, port: int) -> Iterator[Callable[..., str]]:
+def migrating(source: str, target: str, port: int, setup: str = "") -> Iterator[Callable[..., str]]:
     """Run `coord migrate`; gives what sends it a signal and waits for a line with some words."""
     options = ("--from", source, "--hosts", target, "--listen", f"[::]:{port}")
-    with start_coord("migrate", *options, COORD_FROM_AUTH=f"digest:{SUPER}") as process:
+    with start_coord(
+        "migrate", *options, setup=setup, COORD_FROM_AUTH=f"digest:{SUPER}"
+    ) as process:
 
         def ask(words: str, number: int = 0) -> str:
             if number:

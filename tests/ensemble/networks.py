@@ -184,7 +184,8 @@ class Site:
         return all("zk_coord_serving\t1" in self.figures(number) for number in running)
 
     def leader(self):
-        return next(n for n in self.ids if "zk_server_state\tleader" in self.figures(n))
+        leads = "zk_server_state\tleader"
+        return wait_for(lambda: next((n for n in self.ids if leads in self.figures(n)), 0), leads)
 
     def command(self, *arguments, hosts="coord.test"):
         return subprocess.run(

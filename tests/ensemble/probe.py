@@ -103,9 +103,9 @@ class FrameConnection:
 
 
 def greeting(
-    *, session: ResumableSession | None = None, timeout_ms: int = 10_000, last_zxid: int = 0
+    *, session: ResumableSession | None = None, timeout_ms: int = 120_000, last_zxid: int = 0
 ) -> bytes:
-    """A ConnectRequest, as clients send it since 3.4."""
+    """A ConnectRequest, as clients send it since 3.4. The session is long: a Probe never pings."""
     known = session or ResumableSession(0, bytes(16), timeout_ms)
     request = struct.pack(">iqiq", 0, last_zxid, timeout_ms, known.id)
     return request + frames.buffer(known.password) + b"\0"
@@ -149,7 +149,7 @@ class Probe(FrameConnection):
     def __exit__(self, *_: object) -> None:
         """Close the session when the connection still stands, so that no ephemerals stay."""
         with contextlib.suppress(ClosedError, OSError, AssertionError):
-            self.socket.settimeout(5)
+            self.socket.settimeout(SECONDS)
             self.send(frames.CLOSE_SESSION)
             while True:
                 self.receive()

@@ -44,15 +44,29 @@ _reservations: list[socket.socket] = []
 
 
 def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
-    """Ask until the answer is true, and return it; TimeoutError says what did not come."""
+    """Ask until the answer is true, and return it; TimeoutError says what did not come.
+
+    Time for which this process oversleeps does not count: the machine stood still.
+    """
     deadline = time.monotonic() + seconds
     while True:
         answer = condition()
         if answer:
             return answer
-        if time.monotonic() > deadline:
+        if (now := time.monotonic()) > deadline:
             raise TimeoutError(f"after {seconds} s still not: {what}")
         time.sleep(POLL_S)
+        deadline += time.monotonic() - now - POLL_S
+
+
+def wait_until_passes(check: Callable[[], None]) -> None:
+    """Repeat assertions about a view that lags, such as a page; raise the last one that failed."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(AssertionError):
+            return check()
+        time.sleep(POLL_S)
+    return check()
 
 
 def stretched(seconds: float) -> float:
@@ -92,9 +106,9 @@ def is_reserved(port: int) -> bool:
     return True
 
 
-def four_letter_word(address: tuple[str, int], word: str) -> str:
+def four_letter_word(address: tuple[str, int], word: str, seconds: float = ANSWER_S) -> str:
     """Send a four-letter word, return the whole answer; OSError when nobody answers."""
-    with socket.create_connection(address, timeout=ANSWER_S) as connection:
+    with socket.create_connection(address, timeout=seconds) as connection:
         connection.sendall(word.encode())
         answer = bytearray()
         while piece := connection.recv(65536):

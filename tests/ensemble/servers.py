@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 
 from coord.quorums import parse
 from tests.ensemble import processes
-from tests.ensemble.processes import PATIENCE_S, ServerProcess, wait_for
+from tests.ensemble.processes import ANSWER_S, PATIENCE_S, ServerProcess, wait_for
 from tests.systems.stubs import python_path
 
 ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
@@ -24,6 +24,13 @@ PEER_HOST, CLIENTS_AT = ("[::1]", "[::]") if processes.has_ipv6() else ("127.0.0
 
 # The four-letter words that coord answers; ZooKeeper is told to answer the same.
 WORDS = "ruok,srvr,stat,mntr,conf,envi,isro,cons,wchs,dump,wchc,wchp,dirs,hash,crst,srst"
+
+PATIENT_MS = 30_000
+"""The tick and the election timeout of servers whose timers a test is not about.
+
+While a process stands still for up to 15 s, no lease ends and the leader stays. Every client gets a
+session of 60 s at least, whatever it asks for. Replicas notice a killed leader by their links.
+"""
 
 # Functional tests run a few short requests: no time for the optimising compiler to pay off.
 JVM_QUICK = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto")
@@ -43,7 +50,7 @@ def zookeeper_missing() -> str | None:
 @contextlib.contextmanager
 def kazoo(hosts: str, **options: object) -> Iterator[KazooClient]:
     """A client of kazoo that is connected, and closed in the end."""
-    client = KazooClient(hosts, **options)
+    client = KazooClient(hosts, **{"timeout": 2 * PATIENT_MS / 1000, **options})
     client.start(timeout=PATIENCE_S)
     try:
         yield client
@@ -57,6 +64,8 @@ class ProcessEnsemble(ABC):
 
     kind: str
     """What the servers are: coord or zookeeper."""
+    mode_s = PATIENCE_S
+    """How long `mode` waits for an answer."""
 
     def __init__(self, folder: Path, size: int, *, tick_ms: int) -> None:
         self.folder = folder
@@ -133,23 +142,26 @@ class ProcessEnsemble(ABC):
         for process in self.processes.values():
             process.kill()
 
-    def ask(self, replica: int, word: str) -> str:
+    def ask(self, replica: int, word: str, seconds: float = PATIENCE_S) -> str:
         """The answer to a four-letter word; empty when nobody answers."""
         with contextlib.suppress(OSError):
             if not self.processes[replica].is_stopped:
-                return processes.four_letter_word(self.address(replica), word)
+                return processes.four_letter_word(self.address(replica), word, seconds)
         return ""
 
     def mode(self, replica: int) -> str | None:
         """The role that srvr tells (standalone, leader, follower, observer); None when none."""
         if not self.processes[replica].running:
             return None
-        lines = self.ask(replica, "srvr").splitlines()
+        lines = self.ask(replica, "srvr", self.mode_s).splitlines()
         return next((line[6:] for line in lines if line.startswith("Mode: ")), None)
 
     def metrics(self, replica: int) -> dict[str, str]:
         pairs = (line.partition("\t") for line in self.ask(replica, "mntr").splitlines())
         return {key: value for key, tab, value in pairs if tab}
+
+    def serves(self, replica: int) -> bool:
+        return self.mode(replica) not in (None, "read-only")
 
     def wait_until_serving(self, replicas: Iterable[int]) -> None:
         """Wait until these replicas serve and one of the ensemble leads."""
@@ -158,7 +170,7 @@ class ProcessEnsemble(ABC):
             def serves(replica: int = i) -> bool:
                 if not self.processes[replica].running:
                     raise RuntimeError(self._told_by(replica))
-                return self.mode(replica) not in (None, "read-only")
+                return self.serves(replica)
 
             wait_for(serves, f"replica {i} serves")
         self.leader()
@@ -192,7 +204,9 @@ class ProcessEnsemble(ABC):
 
     def pause(self, replica: int) -> None:
         """SIGSTOP: the process stands still, its connections stay open."""
-        self.processes[replica].signal(signal.SIGSTOP)
+        process = self.processes[replica]
+        process.signal(signal.SIGSTOP)
+        wait_for(lambda: process.is_stopped or not process.running, f"replica {replica} stops")
 
     def resume(self, replica: int) -> None:
         self.processes[replica].signal(signal.SIGCONT)
@@ -212,12 +226,27 @@ class ZooKeeperEnsemble(ProcessEnsemble):
     """Apache ZooKeeper as Debian packages it; one server runs standalone."""
 
     kind = "zookeeper"
+    mode_s = ANSWER_S
 
     def __init__(
-        self, folder: Path, size: int = 3, *, tick_ms: int = 1000, jvm: Sequence[str] = JVM_QUICK
+        self,
+        folder: Path,
+        size: int = 3,
+        *,
+        tick_ms: int | None = None,
+        jvm: Sequence[str] = JVM_QUICK,
+        **settings: object,
     ) -> None:
+        """Without `tick_ms` the servers are patient. `settings`: what else each zoo.cfg says."""
         self.jvm = jvm
-        super().__init__(folder, size, tick_ms=tick_ms)
+        patient = {
+            "minSessionTimeout": 2 * PATIENT_MS,
+            "maxSessionTimeout": 20 * PATIENT_MS,
+            "initLimit": round(PATIENCE_S),
+            "syncLimit": round(PATIENCE_S),
+        }
+        self._settings = settings if tick_ms else patient | settings
+        super().__init__(folder, size, tick_ms=tick_ms or 1000)
 
     def settings(self, replica: int) -> dict[str, str]:
         return {"admin.enableServer": "false"}
@@ -237,6 +266,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
             "maxClientCnxns": 0,
             "enforceQuota": "true",
             "4lw.commands.whitelist": WORDS,
+            **self._settings,
             **self.settings(replica),
         }
         lines = [f"{key}={value}" for key, value in settings.items()]
@@ -261,16 +291,20 @@ class CoordEnsemble(ProcessEnsemble):
         folder: Path,
         size: int = 3,
         *,
-        tick_ms: int = 1000,
+        tick_ms: int | None = None,
         quorums: str = "majority",
         wrapper: Callable[[int], Sequence[str]] = lambda replica: (),
         **settings: object,
     ) -> None:
-        """`settings`: what else the file of each replica says."""
-        self._settings = settings
+        """Without `tick_ms` the replicas are patient. `settings`: what else each file says."""
+        self._settings = {"election_ms": PATIENT_MS, **settings} if tick_ms is None else settings
         self.quorums = quorums
         self.wrapper = wrapper
-        super().__init__(folder, size, tick_ms=tick_ms)
+        super().__init__(folder, size, tick_ms=tick_ms or PATIENT_MS)
+
+    def serves(self, replica: int) -> bool:
+        """A replica tells its role a heartbeat before it has a lease."""
+        return super().serves(replica) and self.metrics(replica).get("zk_coord_serving") == "1"
 
     def goes_on_without(self, replicas: Iterable[int]) -> bool:
         system, others = parse(self.quorums, self.ids), set(self.ids) - set(replicas)
@@ -307,7 +341,8 @@ class CoordEnsemble(ProcessEnsemble):
         return self.ids
 
     def settings(self, replica: int) -> dict[str, object]:
-        return self._settings
+        """What else the file of this replica says."""
+        return {}
 
     def role(self, replica: int) -> str:
         return "voter"
@@ -315,7 +350,7 @@ class CoordEnsemble(ProcessEnsemble):
     def command(self, replica: int) -> Sequence[str]:
         folder = self.folder / str(replica)
         folder.mkdir(parents=True, exist_ok=True)
-        own = self.listens(replica) | self.settings(replica)
+        own = self.listens(replica) | self._settings | self.settings(replica)
         lines = [
             f"id = {replica}",
             f'data_dir = "{folder / "data"}"',

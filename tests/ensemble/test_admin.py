@@ -40,7 +40,7 @@ def slow(replica):
 
 class Pages(ProcessEnsemble):
     def get(self, replica, path):
-        connection = http.client.HTTPConnection("127.0.0.1", self.spare_ports[replica], timeout=30)
+        connection = http.client.HTTPConnection("127.0.0.1", self.spare_ports[replica], timeout=60)
         try:
             connection.request("GET", path)
             response = connection.getresponse()
@@ -79,7 +79,7 @@ class AdminEnsemble(Pages, CoordEnsemble):
 
 
 def test_commands_answer_with_zookeepers_names(tmp_path):
-    with AdminEnsemble(tmp_path, 1, tick_ms=2000) as ensemble, kazoo(ensemble.hosts) as zk:
+    with AdminEnsemble(tmp_path, 1) as ensemble, kazoo(ensemble.hosts) as zk:
         zk.create("/here", ephemeral=True)
         zk.exists("/here", watch=lambda _event: None)
         assert ensemble.get(1, "/health")[0] == 200
@@ -96,7 +96,7 @@ def test_commands_answer_with_zookeepers_names(tmp_path):
     for name, fields in {
         "is_read_only": {"read_only": False},
         "watch_summary": {"num_connections": 1, "num_paths": 1},
-        "configuration": {"tick_time": 2000, "server_id": 1},
+        "configuration": {"tick_time": ensemble.tick_ms, "server_id": 1},
         "monitor": {"server_state": "standalone", "ephemerals_count": 1, "watch_count": 1},
         "leader": {"is_leader": True},
     }.items():
@@ -110,7 +110,7 @@ def test_commands_answer_with_zookeepers_names(tmp_path):
 def test_watches_sizes_digests_and_resets_are_told_as_by_zookeeper(kind, tmp_path):
     if kind is ZooKeeperPages:
         require_zookeeper()
-    with kind(tmp_path, 1, tick_ms=1000) as ensemble, kazoo(ensemble.hosts) as zk:
+    with kind(tmp_path, 1) as ensemble, kazoo(ensemble.hosts) as zk:
         session, _password = zk.client_id
         for path in ("/a", "/b"):
             zk.exists(path, watch=lambda _event: None)
@@ -194,7 +194,7 @@ def steady(ensemble, voters):
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool of prometheus is missing")
 @pytest.mark.skipif(strace_missing() is not None, reason=str(strace_missing()))
 def test_each_trouble_raises_its_alert_and_no_other(tmp_path):
-    with AdminEnsemble(tmp_path, 3, wrapper=slow) as ensemble:
+    with AdminEnsemble(tmp_path, 3, tick_ms=2000, wrapper=slow) as ensemble:
         stages = [steady(ensemble, 3)]
         with client.blocking.connect(ensemble.hosts) as zk:
             for number in range(10):

@@ -12,7 +12,7 @@ from tests.ensemble.commands import ENVIRONMENT, coord_here, start_coord
 from tests.ensemble.moving import GuardedEnsemble
 from tests.ensemble.probe import Probe
 from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble, kazoo
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble, kazoo
 
 WHOLE = "voters 1, 2 and 3, majority: the ensemble tolerates one more failure"
 
@@ -52,7 +52,8 @@ def test_a_backup_under_load_is_one_moment_with_which_an_ensemble_begins(coord, 
         after = acknowledged[-1]
     assert taken.returncode == 0, taken.stderr
     assert coord_here("backup", "check", file).returncode == 0
-    new = CoordEnsemble(tmp_path / "new", 3, ttl=True)
+    # A restored replica looks for the others for two election timeouts, so those are short.
+    new = CoordEnsemble(tmp_path / "new", 3, tick_ms=PATIENT_MS, ttl=True)
     restored = coord_here("restore", file, str(tmp_path / "new" / "1" / "coord.toml"))
     assert restored.returncode == 0, restored.stderr
     with new, Probe(new.address(1)) as probe:

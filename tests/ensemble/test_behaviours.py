@@ -14,7 +14,7 @@ from tests.ensemble import frames
 from tests.ensemble import probe as probes
 from tests.ensemble.frames import DATA_CHANGED, DELETED
 from tests.ensemble.probe import Probe, ResumableSession, SentEvent
-from tests.ensemble.processes import four_letter_word
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 
 
 def test_a_session_that_is_not_valid_is_refused_everywhere_and_never_replaced(ensemble):
@@ -47,7 +47,7 @@ def test_a_notification_precedes_any_reply_with_the_change_and_zxids_grow(probe,
     assert probe.authenticate("digest", b"user:password").zxid == 0
 
 
-def test_closing_ends_ephemerals_at_once_a_lost_link_only_after_the_timeout(ensemble, probe, base):
+def test_closing_ends_ephemerals_at_once(ensemble, base):
     closing = Probe(ensemble.address(ensemble.leader()))
     closing.create(base + "/a", flags=frames.EPHEMERAL)
     with Probe(ensemble.address(ensemble.leader())) as watcher:
@@ -58,22 +58,39 @@ def test_closing_ends_ephemerals_at_once_a_lost_link_only_after_the_timeout(ense
         assert watcher.take_events() == [SentEvent(DELETED, base + "/a")]
     closing.drop()
 
-    dropped = Probe(ensemble.address(ensemble.leader()), timeout_ms=2 * ensemble.tick_ms)
-    dropped.create(base + "/b", flags=frames.EPHEMERAL)
-    probe.sync()
-    probe.try_exists(base + "/b", watch=True)
-    started = time.monotonic()
-    dropped.ping()
-    dropped.drop()
-    assert probe.wait_event().path == base + "/b"
-    assert time.monotonic() - started >= dropped.session.timeout_ms / 1000
+
+@pytest.fixture
+def brief(ensemble, tmp_path):
+    """Servers of the same kind that allow sessions of 2 s."""
+    if ensemble.kind == "zookeeper":
+        yield ensemble
+        return
+    with CoordEnsemble(tmp_path, tick_ms=1000, election_ms=PATIENT_MS, session_max_ms="2m") as own:
+        yield own
+
+
+def test_a_lost_link_ends_ephemerals_only_after_the_timeout(brief):
+    leader = brief.address(brief.leader())
+    with Probe(brief.address(brief.followers()[0])) as watcher:
+        owner = Probe(leader)
+        owner.create("/of-a-lost-link", flags=frames.EPHEMERAL)
+        watcher.sync()
+        watcher.get("/of-a-lost-link", watch=True)
+        owner.drop()
+        started = time.monotonic()
+        dropped = Probe(leader, session=owner.session, timeout_ms=2000)  # short only from now on
+        dropped.drop()
+        assert dropped.session.timeout_ms == 2000
+        assert watcher.wait_event() == SentEvent(DELETED, "/of-a-lost-link")
+        assert time.monotonic() - started >= 2
 
 
 def test_after_a_reattach_the_old_connection_does_nothing_more(ensemble, probe, base):
     first, second = ensemble.followers()[0], ensemble.leader()
     for old_home, new_home in ((first, first), (first, second), (second, first)):
         old = Probe(ensemble.address(old_home))
-        with Probe(ensemble.address(new_home), session=old.session):
+        with Probe(ensemble.address(new_home), session=old.session) as new:
+            new.ping()  # ZooKeeper's leader answers a greeting before it notes the move
             if old_home == new_home:
                 assert old.is_closed_by_server()
             else:
@@ -116,4 +133,4 @@ def test_four_letter_words_answer_text_and_close(ensemble):
         assert metrics["zk_server_state"] in ("leader", "follower")
         assert {"zk_version", "zk_avg_latency", "zk_num_alive_connections"} <= set(metrics)
     refused = "gtmk is not executed because it is not in the whitelist.\n"
-    assert four_letter_word(ensemble.address(1), "gtmk") == refused
+    assert ensemble.ask(1, "gtmk") == refused

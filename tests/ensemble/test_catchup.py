@@ -13,7 +13,7 @@ WRITES_MIN = 10
 
 
 def test_who_is_far_behind_gets_a_snapshot_and_writes_go_on(tmp_path):
-    with CoordEnsemble(tmp_path, tick_ms=2000) as ensemble:
+    with CoordEnsemble(tmp_path) as ensemble:
 
         def write(leader):
             with Probe(ensemble.address(leader)) as probe:

@@ -39,7 +39,8 @@ def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
             has_them = lambda: ensemble.told().quorums == quorums  # noqa: E731
             change(storm, 0.002, has_them, joining=f"quorums={quorums}")
             is_gone = lambda: all(m.id != 1 for m in ensemble.told().members)  # noqa: E731
-            change(storm, 0.005, is_gone, leaving="1")
+            # With L=3, the three that stay could elect nobody while the killed leader is away.
+            change(storm, 0.005, is_gone, joining="quorums=majority", leaving="1")
             wait_for(lambda: not ensemble.processes[1].running, "the end of who has left")
             assert ensemble.processes[1].status == 0, ensemble.processes[1].output[-2000:]
             held.check()

@@ -42,7 +42,7 @@ ASYNCIO = """
 import asyncio
 
 async def main():
-    async with client.asyncio.connect(HOSTS) as zk, zk.lease("/asyncio", 3) as held:
+    async with client.asyncio.connect(HOSTS) as zk, zk.lease("/asyncio", 7.5) as held:
         for _ in jumps():
             before = held.seconds_left()
             while held.seconds_left() <= before:  # until a timer has renewed it

@@ -8,12 +8,11 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-from kazoo.exceptions import KazooException
 from kazoo.security import make_digest_acl
 
 from tests.ensemble import frames
 from tests.ensemble.commands import CONSOLE_OFFSET, coord_here, dev_port, run_coord, start_coord
-from tests.ensemble.probe import Probe
+from tests.ensemble.probe import ClosedError, Probe
 from tests.ensemble.processes import PATIENCE_S, wait_for
 from tests.ensemble.servers import CoordEnsemble, kazoo
 
@@ -120,7 +119,7 @@ def test_commands_for_a_running_ensemble_say_in_one_line_why_they_fail(coord):
 def test_serve_says_in_one_line_each_why_it_cannot(tmp_path):
     ensemble = CoordEnsemble(tmp_path, 1)
     config = Path(ensemble.command(1)[-1])
-    config.write_text('colour = "red"\n' + config.read_text().replace("= 1000", '= "fast"'))
+    config.write_text('colour = "red"\nheartbeat_ms = "fast"\n' + config.read_text())
     faulty = run_coord("serve", str(config))
     assert (faulty.returncode, len(faulty.stderr.splitlines())) == (2, 2)
     assert "colour: unknown key" in faulty.stderr
@@ -150,9 +149,10 @@ def test_a_disk_that_fails_ends_the_replica_with_one_line_and_loses_nothing(tmp_
     acknowledged = 0
     with CoordEnsemble(tmp_path, 1, wrapper=lambda _: ["prlimit", "--fsize=8000000"]) as ensemble:
         replica = ensemble.processes[1]
-        with suppress(KazooException), kazoo(ensemble.hosts) as zk:
+        # kazoo would wait for ever if the replica ended between two writes.
+        with suppress(ClosedError, ConnectionError), Probe(ensemble.address(1)) as probe:
             while True:
-                zk.create(f"/{acknowledged}", b"x" * 500_000)
+                probe.create(f"/{acknowledged}", b"x" * 500_000)
                 acknowledged += 1
         wait_for(lambda: not replica.running, "its end")
         assert replica.status == 1
@@ -171,8 +171,8 @@ def explained(ensemble):
 
 
 def test_an_entry_that_only_the_leader_has_is_explained(tmp_path):
-    with CoordEnsemble(tmp_path, 3, tick_ms=1000) as ensemble, ExitStack() as drops:
-        assert "no uncommitted entry is known" in explained(ensemble)
+    with CoordEnsemble(tmp_path, 3) as ensemble, ExitStack() as drops:
+        wait_for(lambda: "no uncommitted entry is known" in explained(ensemble), "a quiet log")
         leader = ensemble.leader()
         # Only now: nobody pings meanwhile, and a session that has ended writes nothing.
         probe = Probe(ensemble.address(leader))

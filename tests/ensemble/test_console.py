@@ -1,4 +1,4 @@
-"""The console of real replicas in a real browser. One browser and one ensemble serve all tests."""
+"""The console of real replicas in a real browser. One browser and one ensemble serve most tests."""
 
 import json
 import re
@@ -23,7 +23,7 @@ from tests.ensemble.browser import CHROMIUM, chromium
 from tests.ensemble.changing import SUPER
 from tests.ensemble.commands import coord_here, start_coord
 from tests.ensemble.moving import DIGEST
-from tests.ensemble.processes import wait_for
+from tests.ensemble.processes import wait_for, wait_until_passes
 from tests.ensemble.servers import kazoo
 from tests.ensemble.test_admin import AdminEnsemble
 
@@ -48,7 +48,7 @@ class EditableEnsemble(AdminEnsemble):
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
-    with EditableEnsemble(tmp_path_factory.mktemp("coord"), 3, tick_ms=2000) as it:
+    with EditableEnsemble(tmp_path_factory.mktemp("coord"), 3) as it:
         yield it
 
 
@@ -67,7 +67,7 @@ def tab(browser):
 
 @pytest.fixture
 def zk(ensemble):
-    with kazoo(ensemble.hosts_of([2]), timeout=40) as opened:
+    with kazoo(ensemble.hosts_of([2]), timeout=120) as opened:
         yield opened
 
 
@@ -129,7 +129,7 @@ def kazoos_queues(hosts):
         with suppress(KazooException), recipe:
             done.wait()
 
-    with kazoo(hosts, timeout=40) as zk, ThreadPoolExecutor(12) as threads:
+    with kazoo(hosts) as zk, ThreadPoolExecutor(12) as threads:
 
         def join(name):
             side = zk.WriteLock if name == "third" else zk.ReadLock
@@ -194,6 +194,18 @@ def test_each_recipe_is_shown_as_what_it_is(  # noqa: PLR0913
         "shared": ("read/write lock", ["reads", "reads", "is next"]),
         "semaphore": ("semaphore", ["holds", "holds", "is next"]),
     }
+
+    def shows_the_queues():
+        for recipe, (what, states) in expected.items():
+            card = f"[data-key='/{library}/{recipe}']"
+            assert tab.texts(f"{card} h2 .badge") == [what]
+            rows = tab.rows(card)
+            assert [row[0] for row in rows] == states
+            for _state, age, _data, client, session, layout in rows:
+                assert re.fullmatch(r"\d+ (s|min)", age)
+                address = address_of(ensemble, replica, int(session, 16))
+                assert (client, layout.lower()) == (f"{address} at replica {replica}", library)
+
     with queues(ensemble.hosts_of([replica])) as join:
         for count, name in enumerate(("first", "second", "third"), 1):
             assert join(name) in (None, "queued")
@@ -203,16 +215,7 @@ def test_each_recipe_is_shown_as_what_it_is(  # noqa: PLR0913
                 wait_for(lambda r=recipe, n=wanted: queued(zk, library, r) == n, recipe)
         tab.open(ensemble.console(1, "locks"))
         tab.shows(".verdict", "6 holders, 6 waiting")
-        tab.shows("td", f"replica\xa0{replica}")
-        for recipe, (what, states) in expected.items():
-            card = f"[data-key='/{library}/{recipe}']"
-            assert tab.texts(f"{card} h2 .badge") == [what]
-            rows = tab.rows(card)
-            assert [row[0] for row in rows] == states
-            for _state, age, _data, client, session, layout in rows:
-                assert re.fullmatch(r"\d+ s", age)
-                address = address_of(ensemble, replica, int(session, 16))
-                assert (client, layout.lower()) == (f"{address} at replica {replica}", library)
+        wait_until_passes(shows_the_queues)
         names = [row[2] for row in tab.rows(f"[data-key='/{library}/election']")]
         assert names == ["first", "second", "third"]
         tab.shows(".heading .note", f"{permits}, 1 waiting")
@@ -403,7 +406,7 @@ def visit_the_other_views(tab, name, banner):
     for view, text in (("tree", "zookeeper"), ("locks", "hold"), ("sessions", "ephemeral")):
         tab.run(f"location.hash = '{view}'")
         tab.shows(f".view.{view}", text)
-        assert tab.texts("#old") == banner
+        wait_for(lambda: tab.texts("#old") == banner, f"the banner {banner}")
         tab.check_layout(f"{name}-{view}")
     tab.run("location.hash = 'ensemble'")
     tab.shows(".summary")
@@ -416,28 +419,30 @@ def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk)
             each[3] for each in json.loads(ensemble.get(2, "/console/timeline")[1])["samples"]
         )
 
-    def has_the_counts():
+    def shows_the_replicas():
+        assert tab.texts(".verdict") == [f"Replica {leader} leads."]
+        assert tab.texts(".drawing .leads text") == [str(leader)]
+        assert tab.run(
+            "[...document.querySelectorAll('.chart path')].every((e) => e.getTotalLength())"
+        )
+        assert roles(tab) == {each: ensemble.mode(each) for each in ensemble.ids}
+        lags_and_clients = [(row[2], row[-1]) for row in tab.rows(".replicas")]
+        assert lags_and_clients == [("0", "0"), ("0", "1"), ("0", "0")]
         told, state = ensemble.metrics(2), dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
         counts = told["zk_znode_count"], told["zk_global_sessions"]
-        return (state["Znodes"], state["Sessions"]) == counts
+        assert (state["Znodes"], state["Sessions"]) == counts
 
     wait_for(lambda: has_past() or time.sleep(0.1), "a sample has writes")
     ensemble.agree()
     leader = ensemble.leader()
     tab.open(ensemble.console(2))
-    assert tab.shows(".verdict") == f"Replica {leader} leads."
-    assert tab.run("[...document.querySelectorAll('.chart path')].every((e) => e.getTotalLength())")
-    assert roles(tab) == {each: ensemble.mode(each) for each in ensemble.ids}
-    assert [row[2] for row in tab.rows(".replicas")] == ["0"] * 3
-    wait_for(lambda: [row[-1] for row in tab.rows(".replicas")] == ["0", "1", "0"], "one client")
+    wait_until_passes(shows_the_replicas)
     shows_findings_of_coord_status(ensemble, tab)
-    wait_for(has_the_counts, "the counts are those of mntr")  # a session may expire meanwhile
-    assert tab.texts(".drawing .leads text") == [str(leader)]
     tab.check_layout("healthy")
     tab.open(ensemble.console(3, "sessions"))
     session = zk.client_id[0]
     tab.shows("td", address_of(ensemble, 2, session))
-    assert [f"0x{session:x}", "40 s"] in [[row[0], row[2]] for row in tab.rows(".sessions")]
+    assert [f"0x{session:x}", "2 min"] in [[row[0], row[2]] for row in tab.rows(".sessions")]
     visit_the_other_views(tab, "healthy", [])
 
 
@@ -450,7 +455,18 @@ def test_a_page_that_was_hidden_does_not_call_its_replica_silent(ensemble, tab):
     assert tab.run(an_hour_later)
 
 
-def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(ensemble, tab):
+@pytest.fixture
+def watchful(tmp_path):
+    """Replicas that notice a lost quorum after 5 s."""
+    with EditableEnsemble(tmp_path, 3, tick_ms=10_000, election_ms="5s") as it:
+        yield it
+
+
+def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful, tab):
+    def newest_of_first():
+        return next((it for it in tab.texts(".events li") if f"replica {first} is " in it), "")
+
+    ensemble = watchful
     first, (own, other) = ensemble.leader(), ensemble.followers()
     tab.open(ensemble.console(own))
     tab.shows(".verdict", f"Replica {first} leads.")
@@ -461,7 +477,8 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(ensemble
         tab.shows(".events", f"the connection to replica {first} is lost")
         assert roles(tab)[first] == "does not answer"
         shows_findings_of_coord_status(ensemble, tab)
-        assert all(text in ensemble.processes[own].output for text in tab.texts(".events span")[:3])
+        newest, process = tab.texts(".events span")[:3], ensemble.processes[own]
+        wait_for(lambda: all(text in process.output for text in newest), "the same in the log")
         tab.check_layout("dead")
         visit_the_other_views(tab, "dead", [])
 
@@ -478,5 +495,5 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(ensemble
             tab.check_layout("silent")
     finally:
         ensemble.start()
-    tab.shows(".events li:nth-child(-n+5)", f"replica {first} is connected")
+    wait_for(lambda: "is connected" in newest_of_first(), f"replica {first} is back")
     wait_for(lambda: not tab.texts("#old"), "the page is fresh again")

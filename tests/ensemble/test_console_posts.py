@@ -13,7 +13,7 @@ from coord.tasks.console_job import LINE_LENGTH_MAX, LINES_MAX, shortened
 from tests.ensemble.changing import SUPER
 from tests.ensemble.commands import start_coord
 from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import kazoo
+from tests.ensemble.servers import PATIENT_MS, kazoo
 from tests.ensemble.test_admin import AdminEnsemble
 from tests.ensemble.test_console import EditableEnsemble
 
@@ -79,7 +79,11 @@ def test_quotas_sizes_and_acls_apply_and_an_ip_acl_grants_nothing(ensemble, zk):
     acl = [make_acl("world", "anyone", read=True), make_acl("ip", "127.0.0.1", all=True)]
     zk.create("/local", b"1", acl)
     assert save(ensemble, "/local", b"2")[0] == 403
-    assert ensemble.metrics(1)["zk_global_sessions"] == "1", "the console has closed its sessions"
+    wait_for(
+        lambda: ensemble.metrics(1)["zk_global_sessions"] == "1",
+        "the console has closed its sessions",
+        seconds=PATIENT_MS / 1000,  # they would expire after twice that
+    )
 
 
 def test_a_body_that_is_no_edit_is_refused(ensemble):

@@ -4,11 +4,11 @@ import pytest
 
 from coord import client
 from tests.ensemble.commands import run_python
-from tests.ensemble.processes import stretched
+from tests.ensemble.servers import PATIENT_MS
 
 BEGINNING = """
 import atexit, os, sys, threading, time
-HOSTS, PATH = os.environ["COORD_HOSTS"], sys.argv[1]
+HOSTS, PATH = os.environ["COORD_HOSTS"] + "?close_timeout=30", sys.argv[1]
 has_begun = threading.Event()
 def start(work):
     threading.Thread(target=work, daemon=True).start()
@@ -16,6 +16,8 @@ def start(work):
 """
 TOLD = """
 from coord import client
+from coord.client import ending
+ending.GRACE_SECONDS = ending.PAUSE_SECONDS = 30
 zk = client.blocking.shared(HOSTS)
 
 def work(held):
@@ -31,7 +33,7 @@ def lock():
             work(held)
 
 def lease():
-    with client.blocking.connect(HOSTS) as own, own.lease(PATH, 60) as held:
+    with client.blocking.connect(HOSTS) as own, own.lease(PATH, 600) as held:
         work(held)
 
 def leader():
@@ -43,7 +45,7 @@ def task():
         async with client.asyncio.shared(HOSTS).lock(PATH) as held:
             try:
                 has_begun.set()
-                await asyncio.sleep(60)
+                await asyncio.sleep(600)
             finally:
                 print(held.lost, flush=True)
     asyncio.run(main())
@@ -54,7 +56,7 @@ def in_trio():
         async with client.connect(HOSTS) as own, own.lock(PATH) as held:
             try:
                 has_begun.set()
-                await trio.sleep(60)
+                await trio.sleep(600)
             finally:
                 print(held.lost, flush=True)
     trio.run(main)
@@ -70,7 +72,7 @@ STUBBORN = """
 @atexit.register
 def after_the_library():
     with client.blocking.connect(client.ClientConfig.from_env()) as other:
-        print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(20))
+        print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(60))
 
 from coord import client
 
@@ -88,6 +90,7 @@ start(hold)
 WORKER = """
 import multiprocessing
 from coord import client
+from coord.client import ending
 
 def hold():
     with client.blocking.connect(HOSTS) as zk, zk.lock(PATH):
@@ -95,6 +98,7 @@ def hold():
         time.sleep(60)
 
 def wait():
+    ending.GRACE_SECONDS = 30  # in this fork alone
     with client.blocking.connect(HOSTS) as zk:
         zk.create(f"{PATH}-waits", ephemeral=True)
         has_begun.set()
@@ -111,7 +115,7 @@ JOINED = """
 @atexit.register
 def after_the_library():
     may_flush.set()
-    has_flushed.wait(20)
+    has_flushed.wait(60)
 
 import asyncio
 from coord import client
@@ -138,9 +142,10 @@ start(thread if PATH == "/thread" else lambda: asyncio.run(flush()))
 
 
 def is_free(hosts, path):
+    """Whether a hold can be had long before the session of its last holder would expire."""
     with client.blocking.connect(hosts) as zk:
-        hold = zk.lease(path, 5) if path == "/lease" else zk.lock(path)
-        with client.blocking.fail_after(stretched(3)), hold as held:
+        hold = zk.lease(path, 60) if path == "/lease" else zk.lock(path)
+        with client.blocking.fail_after(PATIENT_MS / 1000), hold as held:
             return held.lost is None
 
 

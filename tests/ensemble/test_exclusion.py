@@ -8,7 +8,7 @@ import pytest
 
 from tests.ensemble.exclusion import CLIENT_KINDS, Overlap, contest, late, verify
 from tests.ensemble.holders import BodyRun
-from tests.ensemble.servers import CoordEnsemble
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 from tests.ensemble.test_machine import needs_compiler
 
 FIRST = BodyRun("trio", "/a", token=1, start=0.0, end=1.0)
@@ -18,7 +18,7 @@ SECOND = BodyRun("threads", "/b", token=2, start=2.0, end=3.0)
 @needs_compiler
 def test_clients_of_all_kinds_exclude_each_other_over_a_kill_and_stops(tmp_path):
     # Sessions are those of one replica until they ask for the lock.
-    servers = CoordEnsemble(tmp_path, tick_ms=750, local_sessions="upgrade")
+    servers = CoordEnsemble(tmp_path, tick_ms=750, election_ms=PATIENT_MS, local_sessions="upgrade")
     with servers as ensemble, contest(ensemble, 1.5) as clients:
         ensemble.kill(ensemble.leader())
         for kind in CLIENT_KINDS:
@@ -38,6 +38,7 @@ def test_clients_of_all_kinds_exclude_each_other_over_a_kill_and_stops(tmp_path)
         ([FIRST, attrs.evolve(SECOND, start=0.9)], {}, "0.100 s together"),
         ([FIRST, SECOND], {"/a": 0.75}, "0.250 s after its znode"),
         ([attrs.evolve(FIRST, woke=9.0, refused_by=("fence",)), SECOND], {}, "was not refused"),
+        ([attrs.evolve(FIRST, woke=9.0, refused_by=("guard",)), SECOND], {}, "was not refused"),
         ([attrs.evolve(FIRST, token=3), SECOND], {}, "do not grow"),
     ],
 )

@@ -22,7 +22,7 @@ from tests.ensemble.servers import WORDS, CoordEnsemble, kazoo
 
 class WithAdminAddresses(CoordEnsemble):
     def settings(self, replica):
-        return {**self._settings, "admin_address": f"127.0.0.1:{self.spare_ports[replica]}"}
+        return {"admin_address": f"127.0.0.1:{self.spare_ports[replica]}"}
 
     def get(self, path, replica=1):
         url = f"http://127.0.0.1:{self.spare_ports[replica]}{path}"
@@ -41,7 +41,8 @@ def test_all_data_folders_are_deleted_and_the_way_out_loses_nothing(tmp_path):
         zk.create("/before")
         for replica in ensemble.ids:
             wait_for((ensemble.data(replica) / "log" / "ahead").exists, "it has all its files")
-            shutil.rmtree(ensemble.data(replica))
+            with ensemble.paused(replica):  # or it may create a file meanwhile
+                shutil.rmtree(ensemble.data(replica))
         for replica in ensemble.ids:
             ensemble.wait_until_told(replica, f"ERROR replica {replica}: files of the data folder")
         zk.create("/after")
@@ -56,6 +57,7 @@ def test_all_data_folders_are_deleted_and_the_way_out_loses_nothing(tmp_path):
             ensemble.processes[replica].terminate()
             ensemble.restart(replica)
             wait_for(lambda: votes_everywhere(ensemble), "it votes again")
+            ensemble.agree()
         assert coord_here("status", "--hosts", ensemble.hosts).returncode == 0
     with ensemble, kazoo(ensemble.hosts) as zk:
         assert {"before", "after"} <= set(zk.get_children("/"))
@@ -75,7 +77,8 @@ def test_the_backup_of_an_only_replica_without_its_folder_has_everything(tmp_pat
     with WithAdminAddresses(tmp_path, 1) as ensemble, kazoo(ensemble.hosts) as zk:
         zk.create("/before")
         wait_for((ensemble.data(1) / "log" / "ahead").exists, "it has all its files")
-        mishap(ensemble.data(1))
+        with ensemble.paused(1):
+            mishap(ensemble.data(1))
         ensemble.wait_until_told(1, "`coord restore` that backup")
         for number in range(20):  # more than one flush of the tree takes
             zk.create(f"/{number}", b"x" * 500_000)
@@ -144,10 +147,13 @@ class Installed(WithAdminAddresses):
 
 
 def test_a_running_replica_needs_no_file_of_the_package(tmp_path):
-    package = shutil.copytree(Path(coord.__file__).parent, tmp_path / "site" / "coord")
+    package = tmp_path / "site" / "coord"
+    unfinished = shutil.ignore_patterns("*.pyc.*")  # another process is about to rename these
+    shutil.copytree(Path(coord.__file__).parent, package, ignore=unfinished)
     with Installed(tmp_path, 1, audit=True, four_letter_words=["*"]) as ensemble:
         ensemble.get("/health")
-        shutil.rmtree(package)
+        with ensemble.paused(1):
+            shutil.rmtree(package)
         (tmp_path / "1" / "gone").touch()
         with kazoo(ensemble.hosts, auth_data=[("digest", "a:b")]) as zk:
             zk.create("/n\N{SOFT HYPHEN}", ephemeral=True)

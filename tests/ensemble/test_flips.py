@@ -8,7 +8,7 @@ from coord.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.ensemble.flips import Flipping, play
 from tests.ensemble.probe import Probe
 from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 
 
 def test_what_was_acknowledged_survives_changed_bytes(tmp_path):
@@ -32,7 +32,7 @@ def flip_in_frame(frame, file):
 
 
 def test_only_a_flipped_bit_in_the_last_frame_ends_a_replica(tmp_path):
-    with CoordEnsemble(tmp_path, tick_ms=1000) as ensemble:
+    with CoordEnsemble(tmp_path, tick_ms=PATIENT_MS) as ensemble:
         flipping = Flipping(ensemble, 1)
         flipping.prepare()
         for frame in (0, -2, -1):
@@ -69,4 +69,5 @@ def test_a_replica_with_an_older_copy_of_its_disk_ends(tmp_path):
         wait_for(lambda: not process.running, "the end of the older copy")
         assert process.status == 1
         assert "older copy of this replica's" in process.output.splitlines()[-1]
-        assert "comes with an older copy" in ensemble.processes[leader].output
+        line = "comes with an older copy"
+        wait_for(lambda: line in ensemble.processes[leader].output, line)

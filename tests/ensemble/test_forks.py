@@ -21,6 +21,7 @@ for _ in range(3):
         sys.exit()
     children.append(child)
 statuses = {os.waitpid(child, 0)[1] for child in children}
+zk.sync()
 print(served.get(), "served", statuses, zk.describe_lock("/lock").holders)
 """
 
@@ -28,7 +29,7 @@ BACKGROUND = """
 import os, sys, threading
 from coord import client
 
-zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+zk = client.blocking.shared(os.environ["COORD_HOSTS"], close_timeout=30)
 has_begun = threading.Event()
 
 def hold():
@@ -48,14 +49,20 @@ next(generated := generate())  # Python ends it when no other thread is left
 """Ends while a thread of it holds, or follows, something."""
 
 WITHOUT_HOOKS = """
-import ctypes, os, sys, time
+import ctypes, os, pathlib, sys, time
 from coord import client
+
+def runs_alone():
+    time.sleep(0.2)
+    threads = pathlib.Path("/proc/self/task").glob("*/stat")
+    return sum(") R " in each.read_text() for each in threads) == 1
 
 zk = client.blocking.shared(os.environ["COORD_HOSTS"])
 parent = zk.session.id
 zk.create("/parent", ephemeral=True)
 for is_used in (False, True):
-    time.sleep(0.2)  # no other thread may be waiting for the GIL, which this fork does not renew
+    while not runs_alone():  # no thread may be waiting for the GIL, which this fork does not renew
+        pass
     if not (child := ctypes.PyDLL(None).fork()):
         if is_used:
             with zk.lock("/child"):

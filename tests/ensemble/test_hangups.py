@@ -97,7 +97,8 @@ def test_a_replica_reads_certificates_anew_that_look_unchanged(tmp_path):
         assert ssl.get_server_certificate(("127.0.0.1", port)) not in certificate.read_text()
         ensemble.processes[1].signal(signal.SIGHUP)
         wait_for(lambda: OPENED in ensemble.processes[1].output, "it has the signal")
-        assert ssl.get_server_certificate(("127.0.0.1", port)) in certificate.read_text()
+        new = certificate.read_text()
+        wait_for(lambda: ssl.get_server_certificate(("127.0.0.1", port)) in new, "the new one")
 
 
 def test_a_replica_outlives_signals_throughout_its_start(tmp_path):

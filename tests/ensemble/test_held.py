@@ -16,9 +16,8 @@ from tests.client.waiting import without_aliases
 from tests.ensemble.held import lose, verify
 from tests.ensemble.servers import CoordEnsemble
 
-SESSION_S = 4.0
-STILL_S_MAX = 0.5
-"""A promise about time cannot be looked at on a machine that stands still for longer."""
+SESSION_S = 15.0
+"""Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
 
 
 def holding(hosts, path, *command, elect=False, wait=False):
@@ -84,10 +83,11 @@ async def test_a_signal_while_waiting_ends_it_and_leaves_nothing_in_the_queue(co
     ):
         nursery.start_soon(wait_for_the_lock)
         async for names in queue:
-            if len(without_aliases(names or ())) == 2:
+            waits = len(without_aliases(names or ())) == 2
+            if waits and not was_told:  # a second signal might find no handler, and end pytest
                 was_told = True
                 os.kill(os.getpid(), signal.SIGTERM)
-            elif was_told:
+            elif was_told and not waits:
                 break
     assert statuses == [128 + signal.SIGTERM]
 
@@ -113,10 +113,5 @@ def test_what_cannot_be_started_or_held_is_refused(coord, base, capfd):
 
 
 def test_a_command_whose_lock_is_lost_ends_before_the_deadline_and_the_next_one_begins(tmp_path):
-    with CoordEnsemble(tmp_path, 1) as ensemble:
-        for _ in range(5):
-            loss = lose(ensemble, "stop_all", SESSION_S, tmp_path)
-            # A command that stood still at its end cannot note that it was asked.
-            if loss.asked_at is not None and loss.stood_still_s < STILL_S_MAX:
-                break
-        verify("stop_all", SESSION_S, loss)
+    with CoordEnsemble(tmp_path, 1, tick_ms=5000) as ensemble:
+        verify("stop_all", SESSION_S, lose(ensemble, "stop_all", SESSION_S, tmp_path))

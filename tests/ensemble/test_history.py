@@ -109,6 +109,7 @@ def test_a_bad_night_is_told_and_reverted(ensemble, client, follow, tmp_path):
     told = re.sub(r"[\d-]{10} [\d:]{8} UTC", "TIME", told)
     assert re.sub(r"(session|zxid) 0x\w+", lambda found: found[1].upper(), told) == TOLD
 
+    wait_for(lambda: ensemble.processes[1].output.count("/app/config") > len(NIGHT), "audit lines")
     (tmp_path / "log").write_text(ensemble.processes[1].output)
     lines = coord_here("history", *source, "--json", f"--audit={tmp_path / 'log'}").stdout
     last = json.loads(lines.splitlines()[-1])

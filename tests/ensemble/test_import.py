@@ -2,7 +2,7 @@
 
 import gzip
 import shutil
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import attrs
@@ -21,6 +21,7 @@ from tests.ensemble.commands import coord_here
 from tests.ensemble.conftest import require_zookeeper
 from tests.ensemble.frames import ALL, FieldReader, StatFields, entry, vector
 from tests.ensemble.probe import Probe
+from tests.ensemble.processes import wait_for
 from tests.ensemble.servers import JVM_QUICK, CoordEnsemble, ZooKeeperEnsemble
 from tests.storage.survivors import StoredShell
 
@@ -67,6 +68,27 @@ def write_all_kinds(probe):
     probe.create(f"{quota}/zookeeper_limits", b"count=9,bytes=-1")
 
 
+def write_until_snapshot(probe, folder):
+    """Write until the newest snapshot is whole, and at least 50 writes away from the next one.
+
+    ZooKeeper draws when it begins a new log, and has a thread write a snapshot then. It leaves that
+    snapshot out if the one before is not finished.
+    """
+
+    def is_whole():
+        snapshot, log = files(folder, "snapshot")[-1], files(folder, "log")[-1]
+        is_new = int(snapshot.suffix[1:], 16) > int(log.suffix[1:], 16) - 5
+        return is_new and snapshot.read_bytes().endswith(frames.text("/"))
+
+    for _ in range(10):
+        logs = files(folder, "log")
+        while files(folder, "log") == logs:
+            probe.set("/jobs", b"")
+        with suppress(TimeoutError):
+            return wait_for(is_whole, "a snapshot", seconds=15)
+    raise TimeoutError("ZooKeeper writes no snapshot")
+
+
 def seen_below(probe, path):
     """All that there is at a path and below it."""
     data, stat = probe.get(path)
@@ -84,6 +106,7 @@ def disk(tmp_path_factory):
         with Probe(theirs.address(1)) as probe:
             probe.authenticate("digest", b"ann:secret")
             write_all_kinds(probe)
+            write_until_snapshot(probe, folder / "1" / "data" / "version-2")
         with Probe(theirs.address(1)) as probe:
             probe.authenticate("digest", b"ann:secret")
             seen = dict(seen_below(probe, "/"))

@@ -15,8 +15,8 @@ SECONDS = 60
 
 
 @pytest.fixture
-def connect(coord):
-    """Opens kazoo clients, each at another replica first; they are closed at the end."""
+def connect(coord, base):
+    """Opens kazoo clients, whose replicas have `base` by then; they are closed at the end."""
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(kazoo(coord.hosts, **options))
 

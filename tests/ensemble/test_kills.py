@@ -5,10 +5,10 @@
 
 from benchmarks.kills import VICTIMS
 from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 from tests.ensemble.storm import Storm
 
-GAP_S_MAX = 10.0
+GAP_S_MAX = 40.0
 """Much more than it takes, and much less than followers wait for a leader that is only silent."""
 
 
@@ -18,7 +18,7 @@ def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_distur
     Any two are a quorum, as weights say it: what is counted otherwise runs compiled here, too.
     """
     quorums = "weighted 1=1 2=1 3=1 R=2"
-    patient = CoordEnsemble(tmp_path, tick_ms=2000, quorums=quorums, election_ms="30s")
+    patient = CoordEnsemble(tmp_path, quorums=quorums, election_ms="90s")
     with patient as ensemble, Storm(ensemble) as storm:
         alone = [storm.kill(VICTIMS[who](ensemble)) for who in ("follower", "leader")]
         assert [felt.needlessly_lost for felt in alone] == [0, 0]
@@ -27,15 +27,17 @@ def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_distur
         storm.verify()
 
 
+def by_votes(ensemble):
+    return sum(int(ensemble.metrics(i)["zk_coord_entries_by_votes_total"]) for i in ensemble.ids)
+
+
 def test_what_voters_decided_without_the_leader_outlives_it(tmp_path):
     with (
-        CoordEnsemble(tmp_path, 3, tick_ms=2000, quorums="simple L=2 R=2 F=3") as ensemble,
+        CoordEnsemble(tmp_path, 3, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3") as ensemble,
         Storm(ensemble, writers=2) as storm,
     ):
         for _ in range(2):
-            leader = ensemble.leader()
-            wait_for(lambda at=leader: ensemble.metrics(at)["zk_coord_window"] != "0", "a window")
-            storm.kill([leader])
-        told = [ensemble.metrics(replica) for replica in ensemble.ids]
-        assert sum(int(each["zk_coord_entries_by_votes_total"]) for each in told) > 0
+            before = by_votes(ensemble)
+            wait_for(lambda before=before: by_votes(ensemble) > before, "decisions by votes")
+            storm.kill([ensemble.leader()])
         storm.verify()

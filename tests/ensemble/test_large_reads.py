@@ -77,7 +77,9 @@ def test_nothing_is_kept_of_clients_that_vanish_with_replies_unsent(coord, hosts
     clients = [Probe((host, int(port))) for _ in range(100)]
     for number, each in enumerate(clients):
         body = frames.text(f"{large}/{number % NODES}") + b"\0"
-        each.socket.sendall(400 * struct.pack(">iii", 8 + len(body), 1, frames.GET_DATA) + body)
+        each.socket.sendall(400 * (struct.pack(">iii", 8 + len(body), 1, frames.GET_DATA) + body))
+    for each in clients:
+        assert len(each.receive().body) > LARGE
     assert anonymous_mb(coord) < before_mb + MORE_MB
     for each in clients:
         each.drop()

@@ -26,6 +26,7 @@ if not os.fork():
     print(asyncio.run(task()) in sessions, end=" ")
     raise SystemExit
 os.wait()
+asyncio.run(zk.sync())
 print(len(sessions), asyncio.run(runs.get()))
 """
 GREEN = """

@@ -32,12 +32,12 @@ def test_large_znodes_and_long_sessions_outlive_lower_limits(tmp_path):
         with client.blocking.connect(ensemble.hosts, session_timeout=120) as zk:
             zk.create("/mine", ephemeral=True)
             session = zk.session.id
-            ensemble.lower(session_max_ms=30_000, outstanding_max=1)
+            ensemble.lower(session_max_ms=60_000, outstanding_max=1)
             shutil.rmtree(tmp_path / "3" / "data")
             ensemble.start()
             assert zk.get("/large").data == LARGE
             assert zk.exists("/mine").ephemeral_owner == zk.session.id == session
-            assert zk.session.timeout == 30
+            assert zk.session.timeout == 60
             ensemble.agree()
             backup = str(tmp_path / "backup")
             assert coord_here("backup", backup, "--hosts", ensemble.hosts).returncode == 0

@@ -68,7 +68,7 @@ def descriptors():
 def test_the_replica_lives_and_a_modest_client_keeps_its_watch(tmp_path, load):
     limited = ("prlimit", f"--data={LIMIT_BYTES}")
     ensemble = CoordEnsemble(
-        tmp_path, 1, tick_ms=6000, wrapper=lambda _replica: limited, local_sessions="upgrade"
+        tmp_path, 1, wrapper=lambda _replica: limited, local_sessions="upgrade"
     )
     with ensemble, contextlib.ExitStack() as stack:
 

@@ -10,17 +10,18 @@ from coord.client import blocking
 from coord.wire.frames import FRAME_BYTES_MAX
 from tests.ensemble.changing import SUPER
 from tests.ensemble.commands import ENVIRONMENT
-from tests.ensemble.conftest import require_zookeeper
+from tests.ensemble.conftest import pinging, require_zookeeper
 from tests.ensemble.moving import ANN, EVERYBODY, SUPER_USER, GuardedEnsemble, Worker, migrating
 from tests.ensemble.probe import Probe, RefusedError
 from tests.ensemble.processes import reserve_ports, wait_for
-from tests.ensemble.servers import JVM_QUICK, ZooKeeperEnsemble, kazoo
+from tests.ensemble.servers import JVM_QUICK, PATIENT_MS, ZooKeeperEnsemble, kazoo
 from tests.ensemble.test_import import seen_below
 
 
 def everything(ensemble, path):
     with Probe(ensemble.address(ensemble.leader())) as probe:
         probe.authenticate("digest", SUPER.encode())
+        probe.sync()
         return dict(seen_below(probe, path))
 
 
@@ -39,8 +40,11 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
     monkeypatch.setitem(ENVIRONMENT, "COORD_AUTH", f"digest:{SUPER}")
     (port,) = reserve_ports(1)
     with (
-        ZooKeeperEnsemble(tmp_path / "old", 2, tick_ms=3000, jvm=(*JVM_QUICK, SUPER_USER)) as old,
-        GuardedEnsemble(tmp_path / "new") as new,
+        ZooKeeperEnsemble(tmp_path / "old", 2, jvm=(*JVM_QUICK, SUPER_USER)) as old,
+        pinging(old.address(1)),
+        pinging(old.address(2)),
+        # Its sessions last 10 s, so the command leaves a follower that stands still after 7 s.
+        GuardedEnsemble(tmp_path / "new", tick_ms=5000, election_ms=PATIENT_MS) as new,
         kazoo(old.hosts, auth_data=[("digest", "ann:secret")]) as stranger,
         ExitStack() as ended,
     ):
@@ -56,18 +60,19 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
         workers = [Worker(f"127.0.0.1:{port}", name) for name in ("one", "two")]
         for worker in workers:
             ended.callback(worker.end)
-        ours = ended.enter_context(blocking.connect(f"127.0.0.1:{port}", session_timeout=30))
+        ours = ended.enter_context(blocking.connect(f"127.0.0.1:{port}", session_timeout=60))
         lock = ended.enter_context(ours.lock("/locks/ours"))
         assert ours.get("/zookeeper/config").data == b""  # or Curator would go where that leads
         stranger.set_acls("/app", [EVERYBODY])
-        ask("cannot be copied, such as /long: a request of", signal.SIGUSR1)
+        # Lines of progress name the same fault, and do not say that the attempt is over.
+        assert "cannot be copied, such as /long: a request of" in ask("switched", signal.SIGUSR1)
         stranger.delete("/long")
-        ask("owns /locks/stranger, and is not connected through", signal.SIGUSR1)
+        assert "owns /locks/stranger, and is not connected" in ask("switched", signal.SIGUSR1)
         stranger.delete("/locks/stranger")
         stranger.set("/app/n-0000000008", b"changed")
         before = sum(len(worker.jobs) for worker in workers)
         with session_that_is_over(port), new.paused(new.followers()[0]):
-            ask("switched in", signal.SIGUSR1)
+            assert "switched in" in ask("switched", signal.SIGUSR1)
         wait_for(lambda: sum(len(worker.jobs) for worker in workers) > before + 50, "all go on")
         assert everything(new, "/app") == everything(old, "/app")
         ask("clients are still connected here")  # first: it is said only once

@@ -1,9 +1,21 @@
 """Every row of the benchmark of neighbours runs to its end."""
 
+from functools import partial
+
 import pytest
 
 from benchmarks import neighbours
 from benchmarks.trial import Trial
+from tests.ensemble.servers import PATIENT_MS
+
+
+@pytest.fixture(scope="module", autouse=True)
+def lasting_leader():
+    """A row fails if the leader changes, which a busy machine must not bring about."""
+    with pytest.MonkeyPatch.context() as patch:
+        patient = partial(neighbours.CoordWithConsole, election_ms=PATIENT_MS)
+        patch.setattr(neighbours, "CoordWithConsole", patient)
+        yield
 
 
 @pytest.fixture(scope="module")

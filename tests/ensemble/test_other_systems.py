@@ -10,7 +10,8 @@ from contextlib import suppress
 import pytest
 
 from tests.ensemble.commands import Background, dev_port, run, start_coord
-from tests.ensemble.processes import four_letter_word, wait_for
+from tests.ensemble.processes import PATIENCE_S, four_letter_word, wait_for
+from tests.ensemble.servers import CoordEnsemble
 from tests.systems.stubs import environment_like
 
 COORD = (sys.executable, "-m", "coord")
@@ -47,7 +48,7 @@ def test_an_ensemble_serves_and_ends_with_a_coord_dev_that_is_killed(unix, tmp_p
         try:
             done = run(sys.executable, "-c", WORK, COORD_HOSTS=hosts, **unix)
             assert done.stdout == "900000\n", done.stderr
-            told = four_letter_word(("127.0.0.1", port), "mntr")
+            told = four_letter_word(("127.0.0.1", port), "mntr", PATIENCE_S)
             assert re.search(r"open_file_descriptor_count\s[1-9]", told)
             dev.kill()
             wait_for(lambda: not any(map(is_running, pids)), "the end of the replicas")
@@ -85,13 +86,14 @@ def test_on_windows_the_commands_of_a_client_run(windows, base):
     assert "leader" in coord("status")[1]
 
 
-def test_on_windows_a_command_ends_with_a_holder_that_stands_still(windows, base):
-    command = [sys.executable, "-c", "import os, time; print(os.getpid()); time.sleep(100)"]
-    words = ["lock", "--session-timeout=4", f"{base}/lock", "--", *command]
-    environment = os.environ | windows | {"PYTHONUNBUFFERED": "1"}
-    with Background([*COORD, *words], env=environment, stdout=subprocess.PIPE) as holder:
+def test_on_windows_a_command_ends_with_a_holder_that_stands_still(tmp_path):
+    command = [sys.executable, "-c", "import os, time; print(os.getpid()); time.sleep(600)"]
+    words = ["lock", "--session-timeout=8", "/lock", "--", *command]
+    ensemble = CoordEnsemble(tmp_path, 1, tick_ms=4000)
+    environment = os.environ | environment_like("win32", tmp_path)
+    environment |= {"COORD_HOSTS": ensemble.hosts, "PYTHONUNBUFFERED": "1"}
+    with ensemble, Background([*COORD, *words], env=environment, stdout=subprocess.PIPE) as holder:
         pid = int(holder.stdout.readline())
-        wait_for(lambda: is_running(pid), "the command")
         holder.send_signal(signal.SIGSTOP)
         try:
             wait_for(lambda: not is_running(pid), "the end of the command")

@@ -42,6 +42,7 @@ def hosts(request):
     with blocking.connect(ensemble.hosts) as housekeeper:
         housekeeper.put("/example/old/app/rate", b"")  # what the operator moves
         yield ensemble.hosts + "/example"
+        housekeeper.sync()
         housekeeper.delete("/example", recursive=True)
 
 

@@ -24,6 +24,8 @@ SHA3 = (
     f"{PROVIDER}.digestAlg=SHA3-256",
     f"{PROVIDER}.superDigest={digest_id(SUPER.encode(), 'SHA3-256')}",
 )
+LONG_QUIET = "from coord.migration import switch; switch.QUIET_S = 2.0"
+"""On a busy machine a writer pauses for longer than the usual 0.2 s."""
 MINE = [make_acl("auth", "", all=True)]
 
 
@@ -114,7 +116,7 @@ def writing(client, path):
     is_over = threading.Event()
 
     def write():
-        while not is_over.is_set():
+        while not is_over.wait(0.01):
             client.set(path, b"his")
 
     thread = threading.Thread(target=write)
@@ -132,7 +134,7 @@ def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_p
     with (
         GuardedEnsemble(tmp_path, 1) as new,
         logged_in(old) as bob,
-        migrating(old.hosts, new.hosts, port) as ask,
+        migrating(old.hosts, new.hosts, port, LONG_QUIET) as ask,
     ):
         ask("now hashes passwords with SHA3-256, as the old one does")
         ask("znodes are there")

@@ -11,7 +11,7 @@ from coord.storage.catch_up import bring_up_to_date, write_checkpoint
 from coord.storage.storage import Storage
 from coord.storage.tree_file import PathKeys
 from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble, kazoo
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble, kazoo
 from tests.storage.samples import flip_bit
 
 FETCHED = "the state is fetched from the leader anew"
@@ -60,6 +60,10 @@ def fetched(ensemble, replica):
     return ensemble.processes[replica].output.count(FETCHED)
 
 
+def has_fetched_once(ensemble, replica, before):
+    return wait_for(lambda: fetched(ensemble, replica) - before, "a line in the log") == 1
+
+
 def read(ensemble, replica):
     """The victim as one replica has it; a client asks again when its connection is cut."""
     with kazoo(ensemble.hosts_of([replica])) as client:
@@ -88,7 +92,7 @@ def test_a_state_that_differs_from_the_leaders_is_replaced_by_the_leaders(ensemb
     assert fetched(ensemble, replica) == 1
     assert ensemble.processes[replica].pid == before
     assert ensemble.processes[replica].running
-    assert not (data_dir(ensemble, replica) / str(old_tree)).exists()
+    wait_for(lambda: not (data_dir(ensemble, replica) / str(old_tree)).exists(), "one tree")
 
 
 def test_a_damaged_record_that_is_read_is_never_answered(ensemble):
@@ -102,7 +106,7 @@ def test_a_damaged_record_that_is_read_is_never_answered(ensemble):
     before = fetched(ensemble, replica)
     ensemble.restart(replica)
     assert read(ensemble, replica) == b"after"
-    assert fetched(ensemble, replica) == before + 1
+    assert has_fetched_once(ensemble, replica, before)
     ensemble.agree()
 
 
@@ -118,7 +122,7 @@ def test_a_tree_that_cannot_be_opened_is_fetched_anew(ensemble, is_gone):
         os.truncate(tree / "data.mdb", 3 * 4096)
     before = fetched(ensemble, replica)
     ensemble.restart(replica)
-    assert fetched(ensemble, replica) == before + 1
+    assert has_fetched_once(ensemble, replica, before)
     ensemble.agree()
     assert read(ensemble, replica) == b"after"
 
@@ -156,7 +160,8 @@ class Observed(CoordEnsemble):
 
 def test_a_single_voter_does_without_a_damaged_entry_that_its_tree_covers(tmp_path):
     """Nobody asks for it but an observer that was away."""
-    with Observed(tmp_path, 2) as ensemble:
+    # A single voter looks for the others for two election timeouts, so those are short.
+    with Observed(tmp_path, 2, tick_ms=PATIENT_MS) as ensemble:
         ensemble.kill(2)
         with kazoo(ensemble.hosts_of([1])) as client:
             for number in range(9):
@@ -170,4 +175,5 @@ def test_a_single_voter_does_without_a_damaged_entry_that_its_tree_covers(tmp_pa
         ensemble.restart(1)
         ensemble.restart(2)
         ensemble.agree()
-        assert f"the log begins anew after entry {last}" in ensemble.processes[1].output
+        line = f"the log begins anew after entry {last}"
+        wait_for(lambda: line in ensemble.processes[1].output, line)

@@ -28,7 +28,7 @@ def flushed_bytes(file):
 
 
 def test_a_restart_serves_without_reading_the_tree(tmp_path):
-    with CoordEnsemble(tmp_path, 1, tick_ms=2000) as ensemble:
+    with CoordEnsemble(tmp_path, 1) as ensemble:
         write_znodes(ensemble, 1, ZNODES)
         wait_for(
             lambda: flushed_bytes(tree_file(ensemble, 1)) > CHECKED_BYTES_MAX,

@@ -62,7 +62,7 @@ def is_refused(ensemble, options):
     client.add_listener(states.append)
     client.start_async()
     try:
-        return wait_for(lambda: KazooState.LOST in states, "the refusal", seconds=30)
+        return wait_for(lambda: KazooState.LOST in states, "the refusal")
     finally:
         client.stop()
         client.close()

@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
@@ -12,7 +13,7 @@ from coord.console.site import VERSION, installed_pyodide
 from coord.console.stories import STORIES
 from tests.console.test_simulator import film_of
 from tests.ensemble.browser import CHROMIUM, SCREENS, chromium
-from tests.ensemble.processes import wait_for
+from tests.ensemble.processes import PATIENCE_S, wait_for
 from tests.ensemble.test_admin import AdminEnsemble
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
@@ -66,7 +67,7 @@ def site(tmp_path_factory):
         pytest.skip(f"pyodide is not installed: npm install pyodide@{VERSION}")
     top = tmp_path_factory.mktemp("www")
     write = [sys.executable, "-m", "coord.console.site", top / "a b" / "demo"]
-    subprocess.run(write, check=True, capture_output=True, timeout=60)
+    subprocess.run(write, check=True, capture_output=True, timeout=PATIENCE_S)
     with (top / "a b/demo/site-worker.js").open("a") as worker:
         worker.write(REPORTER)
     serve = [sys.executable, "-u", "-m", "http.server", "-b", "127.0.0.1", "-d", top, "0"]
@@ -80,7 +81,7 @@ def site(tmp_path_factory):
 
 def load(tab, url):
     tab.open(url)
-    wait_for(lambda: tab.texts(".clock, [role=alert]"), "Python has started", seconds=120)
+    wait_for(lambda: tab.texts(".clock, [role=alert]"), "Python has started")
 
 
 @pytest.fixture
@@ -124,13 +125,18 @@ def test_an_election_under_flexible_quorums_and_a_link_to_its_moment(page, site)
     assert page.run(MOMENT) == moment
 
 
+def is_at_or_skips_to(page, stop):
+    """The story plays meanwhile, and may reach the stop before the click."""
+    return stop["title"] in page.texts(".stopped h2") or page.try_click("Skip ahead")
+
+
 @pytest.mark.parametrize("name", STORIES)
 def test_a_story_stops_and_explains_as_it_does_on_a_replica(page, name):
     page.click(STORIES[name].title)
     for number, stop in enumerate(film_of(story=name)["stops"]):
         if number:
             page.click("Continue")
-            page.click("Skip ahead")
+            wait_for(partial(is_at_or_skips_to, page, stop), "the next stop")
         page.shows(".stopped h2", stop["title"])
         assert page.texts(".stopped p, .clock") == [stop["text"], f"{stop['at']} ms"]
         if number == 2:

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from coord.client import blocking
-from tests.ensemble.commands import dev_port
+from tests.ensemble.commands import coord_after, dev_port
 from tests.ensemble.probe import Probe
 from tests.ensemble.processes import wait_for
 from tests.ensemble.terminal import CTRL_C, CTRL_Z, SECONDS, PseudoTerminal, coord_in_terminal
@@ -23,7 +23,8 @@ for line in sys.stdin:
 
 
 def test_the_prompt_completes_tells_events_and_keeps_its_lines(coord, base, tmp_path):
-    with coord_in_terminal("shell", "--hosts", coord.hosts, home=tmp_path) as terminal:
+    patient = coord_after("from coord.cli.shell import prompt; prompt.COMPLETED_WITHIN_S = 60")
+    with PseudoTerminal(*patient, "shell", "--hosts", coord.hosts, home=tmp_path) as terminal:
         terminal.read_until(r"event: Connected")
         terminal.read_until("0>")
         terminal.type(f"create {base}/one{CTRL_C}")  # never carried out
@@ -68,6 +69,7 @@ def test_a_long_command_shows_a_bar_but_in_json_and_ends_at_ctrl_c(coord, base, 
             assert terminal.end() == 130
             assert "Traceback" not in terminal.screen
             assert not options or "deleting" not in terminal.screen
+        zk.sync()
         assert zk.get_all_children_number(base) > 0
         zk.delete(base, recursive=True)
         zk.create(base)

@@ -27,11 +27,11 @@ ATTEMPTS = 2
 class TlsEnsemble(CoordEnsemble):
     """Each replica has a plain entrance for clients, and one for TLS at its spare port."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, **settings):
         self.authority = Authority(folder)
         self.identities: dict[int, tuple[Path, Path, Path]] = {}
         """By replica: its certificate, the key, and the authority that it trusts."""
-        super().__init__(folder)
+        super().__init__(folder, **settings)
 
     def settings(self, replica):
         if replica not in self.identities:
@@ -59,7 +59,9 @@ class TlsEnsemble(CoordEnsemble):
         return int(self.metrics(replica)["zk_uptime"])
 
     def lines(self, replica, text):
-        return [line for line in self.processes[replica].output.splitlines() if text in line]
+        """The lines of its log with this text; waits for the first."""
+        process = self.processes[replica]
+        return wait_for(lambda: [it for it in process.output.splitlines() if text in it], text)
 
 
 @pytest.fixture(scope="module")
@@ -187,8 +189,7 @@ def test_a_replica_of_another_authority_is_refused_until_that_is_mended(secure, 
     secure.restart(3, wait=False)
     fault = f"no link to replica {{}} at {PEER_HOST}:{{}}: its certificate is refused"
     for peer in (1, 2):
-        line = fault.format(peer, secure.peer_ports[peer])
-        wait_for(lambda line=line: secure.lines(3, line), line)
+        assert secure.lines(3, fault.format(peer, secure.peer_ports[peer]))
     until_ms = secure.uptime_ms(3) + ATTEMPTS * 1000
     wait_for(lambda: secure.uptime_ms(3) > until_ms, "several attempts more")
     for peer in (1, 2):
@@ -202,15 +203,17 @@ def test_a_replica_of_another_authority_is_refused_until_that_is_mended(secure, 
     secure.wait_until_serving([3])
 
 
-def test_the_last_replica_lets_clients_read_that_ask_for_no_more(secure, alice):
-    with secure.kazoo(alice, 3) as writer:
-        writer.set("/", b"the last")
-    for replica in (1, 2):
-        secure.kill(replica)
-    wait_for(lambda: secure.ask(3, "isro") == "ro", "read-only mode")
-    assert secure.mode(3) == "read-only"
-    with secure.kazoo(alice, 3, read_only=True) as zk:
-        assert zk.client_state == "CONNECTED_RO"
-        assert zk.get("/")[0] == b"the last"
-        with pytest.raises(NotReadOnlyCallError):
-            zk.set("/", b"")
+def test_the_last_replica_lets_clients_read_that_ask_for_no_more(tmp_path):
+    with TlsEnsemble(tmp_path, tick_ms=2000) as secure:  # read-only after a tick and a half
+        alice = secure.authority.sign("alice")
+        with secure.kazoo(alice, 3) as writer:
+            writer.set("/", b"the last")
+        for replica in (1, 2):
+            secure.kill(replica)
+        wait_for(lambda: secure.ask(3, "isro") == "ro", "read-only mode")
+        assert secure.mode(3) == "read-only"
+        with secure.kazoo(alice, 3, read_only=True) as zk:
+            assert zk.client_state == "CONNECTED_RO"
+            assert zk.get("/")[0] == b"the last"
+            with pytest.raises(NotReadOnlyCallError):
+                zk.set("/", b"")

@@ -12,7 +12,7 @@ from tests.ensemble import frames
 from tests.ensemble.commands import coord_here
 from tests.ensemble.probe import Probe
 from tests.ensemble.processes import REPOSITORY, wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 from tests.ensemble.storm import BASE, Storm
 
 FIRST_RELEASE = "f347bc7"
@@ -20,7 +20,7 @@ SECOND_RELEASE = "f6cb2d55"
 QUOTA = f"/zookeeper/quota{BASE}"
 LARGE = b"x" * (4_000_000)
 MANY = BUDGET.session + 2 * BUDGET.entry
-LONG_MS = 90_000
+LONG_MS = 21 * PATIENT_MS
 """More than 20 ticks."""
 NEW_SETTINGS = {
     "local_sessions": "upgrade",
@@ -55,7 +55,7 @@ class OldEnsemble(CoordEnsemble):
 
     def __init__(self, folder: Path, release: Path) -> None:
         self._upgraded: set[int] = set()
-        super().__init__(folder, tick_ms=2000, quorums="simple L=2 R=2 F=3")
+        super().__init__(folder, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3")
         for process in self.processes.values():
             process.environment = {"PYTHONPATH": str(release)}
 

@@ -26,7 +26,7 @@ SHELL = Path("/usr/share/zookeeper/bin/zkCli.sh")
 needs_zkcli = pytest.mark.skipif(
     not SHELL.exists(), reason="no zkCli.sh: the Debian package zookeeper is not installed"
 )
-EVENT = re.compile(r"WatchedEvent state:\w+ type:(\w+) path:(\S+)")
+EVENT = re.compile(r"\nWatchedEvent state:\w+ type:(\w+) path:(\S+)\n")
 SECONDS = 120
 
 SCRIPT = """
@@ -140,12 +140,12 @@ def run(
         text=True,
         timeout=SECONDS,
     )
-    # Events are printed by a thread of their own: results may stand between the lines of one.
-    lines = [line for line in process.stdout.splitlines() if line not in ("", "WATCHER::")]
-    events = [match.groups() for match in map(EVENT.fullmatch, lines) if match]
+    # A thread of its own prints each event in two parts, which may fall amid the line of a result.
+    results = EVENT.sub("", process.stdout).replace("\nWATCHER::\n", "")
+    events = EVENT.findall(process.stdout)
     messages = process.stderr.splitlines()
     return ShellOutput(
-        [line for line in lines if not EVENT.fullmatch(line)][0 if arguments else 3 :],
+        [line for line in results.splitlines() if line][0 if arguments else 3 :],
         [line for line in messages if not line.startswith("SLF4J")],
         [(kind, path) for kind, path in events if kind != "None"],
     )
