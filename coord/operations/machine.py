@@ -197,10 +197,7 @@ class StateMachine:
         return answer(self._view, caller, needs, frame)
 
     def foresee(self, frame: bytes, written: int) -> int:
-        """Estimate the size of the reply to a read.
-
-        `written`: the size of the longest data that may be written before the read runs.
-        """
+        """Estimate the size of the reply to a read that follows writes of up to `written` bytes."""
         self._tree.write_deferred()
         return foresee(self._view, frame, written)
 

@@ -131,10 +131,7 @@ def readmitted(now: Configuration, disks: Mapping[int, int]) -> Configuration | 
 
 
 def moved(now: Configuration, places: Mapping[int, tuple[str, str]]) -> Configuration | None:
-    """Return a configuration with new addresses; None if two of them would be equal.
-
-    `places`: replica -> (peer address, client address).
-    """
+    """Give members new (peer, client) addresses; return None if two of them would be equal."""
     members = []
     for member in now.members:
         peer, client = places.get(member.id, (member.peer_address, member.client_address))

@@ -72,10 +72,7 @@ _DAMAGE: Final = (
 
 
 def map_bytes_for(file: Path, wanted: int) -> int:
-    """Return the map size for a file; raise DataFolderError if too few addresses are free.
-
-    `wanted` is a power of two.
-    """
+    """Return a file's map size, at most the power of two `wanted`; raises DataFolderError."""
     free = wanted
     while not _is_free(free):
         free //= 2

@@ -211,10 +211,7 @@ class Rescue:
 
 
 def rescue_last_disk(path: Path) -> Path | None:
-    """Rescue a folder if all other voters are known to have lost their disks.
-
-    Returns the subfolder with the old state; None if no rescue was done.
-    """
+    """Rescue a folder if all other voters have lost their disks; return the kept subfolder."""
     lost = lost_disks(path)
     if not lost:
         return None

@@ -258,10 +258,7 @@ class DurableLog:
         self._complete(transaction)
 
     def find_damage(self, after: LogPosition) -> int | None:
-        """Check the entries after a position; hide the first damaged one and all later ones.
-
-        Returns the index of that entry.
-        """
+        """Return the first damaged entry after a position, and hide it and all later ones."""
         chain, reach = after.chain, self.hard.reach
         for index in range(after.index + 1, self.last_index + 1):
             try:

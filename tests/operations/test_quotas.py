@@ -180,3 +180,12 @@ def test_a_count_that_ends_with_a_session_refuses_nothing_after_it(is_read):
     audience = Reader(other) if is_read else RecordingAudience()
     replica.machine.apply(batch.encode_entry(replica.time_ms, [bundle]), audience)
     assert replica.machine.store.children(b"/a") == [b"c"]
+
+
+@pytest.mark.parametrize(
+    ("level", "size", "answer"), [(8, 1024, "-125"), (8, 1025, "/a/c"), (7, 1025, "-125")]
+)
+def test_from_level_8_on_only_the_first_kibibyte_of_the_limits_counts(level, size, answer):
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=level))
+    shell.run(limited("countHardLimit=2".rjust(size, ",")))
+    assert shell.run("create /a/c") == answer

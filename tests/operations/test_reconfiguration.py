@@ -12,6 +12,7 @@ from coord.operations.reconfiguration import (
     next_configuration,
     promoted,
     readmitted,
+    usual_election_port,
 )
 from coord.state.genesis import Settings
 from coord.wire.requests import ReconfigRequest
@@ -118,3 +119,7 @@ def test_only_a_complete_list_may_share_a_client_address():
 )
 def test_syntax_is_judged_without_the_members(joining, leaving, readable):
     assert is_readable(ReconfigRequest(joining, leaving, None, -1)) == readable
+
+
+def test_the_usual_election_port_is_always_a_port():
+    assert [usual_election_port(port) for port in (2888, 64535, 64536)] == [3888, 65535, 63536]

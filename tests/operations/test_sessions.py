@@ -6,7 +6,7 @@ import pytest
 from coord.operations.sessions import Attached, AttachRequest
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.errors import SessionExpired
-from tests.operations.server import SETTINGS, LoneReplica, MachineClient
+from tests.operations.server import SETTINGS, LoneReplica, MachineClient, error_of
 from tests.operations.shell import MachineShell
 
 
@@ -96,3 +96,11 @@ def test_a_local_session_writes_but_owns_nothing(level, command, answer):
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=level))
     shell.connections[2] = MachineClient(shell.server, Attached(LOCAL_IDS[0], 0, 4000, b""))
     assert shell.run(f"2: {command}") == answer
+
+
+def test_the_log_of_a_backup_resumes_a_session_with_any_plausible_password():
+    server = LoneReplica(attrs.evolve(SETTINGS, password_key=b""))
+    session_id = server.connect().session_id
+    for password in (bytes(16), b"x" * 15, b"x" * 17):
+        assert error_of(server.attach, AttachRequest(session_id, password, 4000)) == -112
+    assert server.attach(AttachRequest(session_id, b"x" * 16, 4000)).attachment == 2

@@ -4,7 +4,7 @@ import pytest
 
 from coord import jute
 from coord.state.genesis import Settings
-from coord.state.passwords import algorithms_in, digest_id, guessed, hash_size
+from coord.state.passwords import algorithms_in, digest_id, guessed, hash_size, lockout
 from coord.state.permissions import SUPER, authenticate
 
 OLD = Settings(7, b"", b"", super_digest=None, ttl_nodes=False)
@@ -38,3 +38,8 @@ def test_settings_have_the_bytes_of_older_releases_unless_they_name_an_algorithm
 
 def test_an_algorithm_that_is_named_twice_counts_once():
     assert algorithms_in("sha, SHA3-256,SHA-1") == ("SHA-1", "SHA3-256")
+
+
+def test_only_hashes_that_no_algorithm_of_the_ensemble_makes_lock_users_out():
+    assert lockout([20], ("SHA-1",)) == lockout([20, 16], ("MD5", "SHA-1")) == ""
+    assert lockout([20, 16], ("SHA-1",)).endswith("--digest-algorithm SHA-1,MD5`")

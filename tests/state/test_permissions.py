@@ -109,3 +109,51 @@ def test_an_acl_that_auth_expands_beyond_the_limit_in_bytes_is_refused():
     assert fixed_acl(acl(*entries[:2]), (long_name,)) == acl((1, long_name), (2, long_name))
     with pytest.raises(InvalidAcl):
         fixed_acl(acl(*entries), (long_name,))
+
+
+def sized(entries: int, size: int = 0) -> bytes:
+    """An ACL of distinct entries, whose last id is padded up to `size` bytes in all."""
+    first = [(31, Id("ip", f"10.0.{n // 256}.{n % 256}")) for n in range(entries - 1)]
+    padding = size - len(acl(*first, (31, BOB)))
+    return acl(*first, (31, Id("digest", BOB.id + "x" * padding)))
+
+
+@pytest.mark.parametrize(
+    ("largest", "too_large"),
+    [((500,), (501,)), ((1, 16384), (1, 16385))],
+    ids=["entries", "bytes"],
+)
+def test_an_acl_may_reach_its_limits_but_not_pass_them(largest, too_large):
+    largest, too_large = sized(*largest), sized(*too_large)
+    assert permissions.end_of_acl(b"xx" + largest, 2) == 2 + len(largest)
+    assert fixed_acl(largest, ()) == largest
+    with pytest.raises(InvalidAcl):
+        permissions.end_of_acl(too_large, 0)
+    with pytest.raises(InvalidAcl):
+        fixed_acl(too_large, ())
+
+
+def test_a_connection_may_reach_the_limits_of_identities_but_not_pass_them():
+    many = tuple(Id("digest", f"{n}:x") for n in range(100))
+    long = Id("digest", "x" * (8192 - 18))  # 18 bytes hold the count, two lengths and the scheme
+    assert permissions.gathered(many, many[0]) == many
+    assert permissions.gathered((), long) == (long,)
+    for too_much in ((*many, BOB), (Id("digest", long.id + "x"),)):
+        with pytest.raises(AuthFailed):
+            permissions.gathered((), *too_much)
+
+
+@pytest.mark.parametrize(
+    ("network", "inside", "outside"),
+    [
+        ("10.0.0.2/32", "10.0.0.2", "10.0.0.3"),
+        ("10.0.0.2/31", "10.0.0.3", "10.0.0.4"),
+        ("10.0.0.2/0", "200.0.0.1", "::1"),
+        ("fd00::2/128", "fd00::2", "fd00::3"),
+        ("10.0.0.2", "::ffff:10.0.0.2", "10.0.0.3"),
+    ],
+)
+def test_a_network_ends_at_its_last_bit(network, inside, outside):
+    stored = fixed_acl(acl((1, Id("ip", network))), ())
+    assert permissions.permits(stored, (Id("ip", inside),), 1)
+    assert not permissions.permits(stored, (Id("ip", outside),), 1)

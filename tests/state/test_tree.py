@@ -9,7 +9,7 @@ from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.permissions import READ_ACL
 from coord.state.record import OPEN_ACL, NodeKind
 from coord.state.store import Table
-from coord.state.tree import DataTree
+from coord.state.tree import DataTree, due_of
 from tests.state.trees import SETTINGS, check, create, delete, founded
 
 
@@ -99,3 +99,21 @@ def test_a_quota_that_is_set_or_removed_twice_counts_once():
         tree.limit(b"/a", is_limited)
         assert tree.nearest_quota(b"/a/b") == nearest
     assert tree._quota_lengths == []
+
+
+def test_a_multi_keeps_each_replaced_record_once_and_nothing_after_its_end():
+    tree = founded()
+    create(tree, b"/a")
+    size, undo = len(tree.node(b"/a")), tree.begin()
+    for data in (b"longer", b"longest"):
+        tree.set_data(b"/a", tree.node(b"/a"), len(data).to_bytes(4) + data)
+    tree.commit()
+    create(tree, b"/b")
+    assert (undo.kept_bytes, len(undo.calls)) == (size, 1)
+
+
+def test_a_container_without_a_first_child_is_due_after_five_minutes():
+    tree = founded()
+    tree.time_ms = 1000
+    create(tree, b"/box", NodeKind.CONTAINER)
+    assert due_of(tree.node(b"/box")) == 301_000

@@ -5,7 +5,7 @@ import tracemalloc
 
 import pytest
 
-from coord.state.watches import FEW_WATCHERS, WatchKind, WatchTable
+from coord.state.watches import FEW_WATCHERS, WATCH_BYTES, WatchKind, WatchTable
 from coord.wire.errors import QuotaExceeded
 from coord.wire.numbers import EventType, WatcherType
 from tests.episodes import twice
@@ -52,7 +52,9 @@ def test_the_watches_of_one_watcher_have_a_budget():
     with pytest.raises(QuotaExceeded):
         table.add("greedy", b"/0", WatchKind.DATA)
     table.drop("greedy")
-    table.add("greedy", b"/" + b"x" * 600, WatchKind.DATA)
+    with pytest.raises(QuotaExceeded):
+        table.add("greedy", b"/" * (801 - WATCH_BYTES), WatchKind.DATA)
+    table.add("greedy", b"/" * (800 - WATCH_BYTES), WatchKind.DATA)
 
 
 @pytest.mark.parametrize("seed", range(10))

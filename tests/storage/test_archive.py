@@ -386,6 +386,17 @@ def test_unchanged_files_are_reread_one_at_a_time(followed):
         assert reread == archive_scrub.NEWEST_LOGS + looks
 
 
+def test_an_older_log_that_has_grown_is_reread_at_once(followed):
+    for _ in range(archive_scrub.NEWEST_LOGS):
+        followed.back_up()
+    scrub = archive_scrub.ArchiveScrub(followed.archive.folder)
+    oldest = min(followed.archive.folder.glob("*.log"))
+    assert scrub.look(0) == []
+    scrub._read[oldest] = attrs.evolve(scrub._read[oldest], changed_ns=0)  # ctime is coarse
+    oldest.write_bytes(oldest.read_bytes() + b"x" * 100)
+    assert [each.path for each in scrub.look(0)] == [oldest]
+
+
 def test_only_the_last_rehearsal_is_noted_even_if_the_clock_was_ahead_before(tmp_path):
     for now_s in (2000, 1000):
         note_rehearsal(tmp_path, now_s)

@@ -3,6 +3,7 @@
 import io
 import os
 import shutil
+from contextlib import closing
 
 import attrs
 import pytest
@@ -12,6 +13,7 @@ from coord.consensus.configuration import Configuration, MemberRole
 from coord.consensus.log import ORIGIN, EntryKind, make_entry
 from coord.operations.machine import StateMachine
 from coord.operations.sessions import AttachRequest
+from coord.state.passwords import digest_id
 from coord.state.store import Table
 from coord.state.tree import STATE_KEY, recompute_digest
 from coord.storage import snapshots
@@ -335,3 +337,46 @@ def test_a_folder_whose_first_entry_is_damaged_is_not_called_empty(tmp_path):
     spoil(tmp_path / "old", 1)
     with pytest.raises(DamagedEntry, match="entry 1"), stopped_backup(tmp_path / "old", print):
         pass
+
+
+def restored_settings(tmp_path, stored, script="sync /", **founding):
+    """Back a replica up and restore it; return the new settings and the warnings."""
+    old, warnings = StoredReplica(tmp_path / "old", stored), []
+    old.run(script)
+    old.flush()
+    file = io.BytesIO(b"".join(Backup.begin(old.storage.tree, TIME_MS)))
+    old.storage.close()
+    new = NewEnsemble(1, config(tmp_path).members, **{"super_digest": None} | founding)
+    restore(tmp_path / "new", file, new, print, warn=warnings.append)
+    with closing(Storage.open(tmp_path / "new", 1)) as storage:
+        return StateMachine(storage.tree).settings, warnings
+
+
+@pytest.mark.parametrize(
+    ("has_ttl", "founding", "wanted"),
+    [
+        (True, {}, (SETTINGS.super_digest, True, ("MD5",))),
+        (False, {}, (SETTINGS.super_digest, False, ("MD5",))),
+        (
+            False,
+            {"super_digest": "new:hash", "ttl": True, "digest_algorithms": ("SHA-256",)},
+            ("new:hash", True, ("SHA-256",)),
+        ),
+    ],
+)
+def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, founding, wanted):
+    stored = attrs.evolve(SETTINGS, ttl_nodes=has_ttl).with_digest_algorithms(("MD5",))
+    settings, warnings = restored_settings(tmp_path, stored, **founding)
+    assert (settings.super_digest, settings.ttl_nodes, settings.digest_algorithms) == wanted
+    assert (settings.path_key, len(settings.password_key), warnings) == (stored.path_key, 32, [])
+
+
+@pytest.mark.parametrize(
+    ("named", "advice"),
+    [((), ""), (("MD5", "SHA-256"), ""), (("SHA3-256",), "SHA3-256,SHA-256`")],
+)
+def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named, advice):
+    script = f"create /a x digest:{digest_id(b'ann:secret', 'SHA-256')}:31"
+    stored = SETTINGS.with_digest_algorithms(("SHA-256",))
+    _, warnings = restored_settings(tmp_path, stored, script, digest_algorithms=named)
+    assert [each.split()[-1] for each in warnings] == advice.split()

@@ -82,7 +82,8 @@ def test_reading_stops_at_the_size_but_gives_one_entry_at_least(log):
     entries = history(4, size=1000)
     log.write([persist(*entries)])
     assert log.read(1, 4, 0) == entries[:1]
-    assert log.read(1, 4, 2500) == entries[:2]
+    assert log.read(1, 4, 2001) == entries[:1]
+    assert log.read(1, 4, 2002) == entries[:2]
     assert log.read(2, 3, 10**6) == entries[1:3]
     for first, last in ((0, 1), (1, 5), (3, 2), (5, 5)):
         with pytest.raises(IndexError, match="are not all in the log"):
@@ -193,3 +194,8 @@ def test_an_intact_entry_of_another_history_is_damage(open_log):
     log, ours, theirs = open_log(), history(3), history(3, epoch=2)
     log.write([persist(ours[0], theirs[1], ours[2])])
     assert (log.find_damage(ORIGIN), log.last_index) == (2, 1)
+
+
+def test_a_long_reason_for_distrust_is_cut_between_characters(log, open_log):
+    log.distrust_tree("x" + "é" * 1000, b"")
+    assert open_log().distrust == "x" + "é" * 249

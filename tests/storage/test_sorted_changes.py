@@ -126,3 +126,14 @@ def test_many_keys_are_found_in_order_from_any_key_on():
         found.add(key)
     for least in (b"", b"1", b"34", b"9996", b"x"):
         assert list(found.onward(least)) == [key for key in keys if key >= least]
+
+
+def test_the_bound_of_a_parent_is_looked_up_once_after_two_misses(open_tree):
+    tree = open_tree()
+    fill(tree, 30)
+    flush_all(tree, 1)
+    bounds, known = NameBounds(tree._view.transaction, tree.file.nodes), []
+    for _ in range(3):
+        bounds.note_miss(b"/parent1", tree.file.keys)
+        known.append((bounds.excludes(b"/parent1", b"z"), len(bounds._missed)))
+    assert known == [(False, 1), (True, 0), (True, 0)]
