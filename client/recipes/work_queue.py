@@ -413,21 +413,21 @@ class Claims(Acquirer):
         create = multi.create(claimed.path, marker, CreateFlag.EPHEMERAL)
         count = multi.set_data(claimed.entry, claimed.data, claimed.attempt - 1)
         session = claimed.session
-        try:
-            _, counted = await multi.commit(self.calls, create, count, session=session)
-        except MultiFailed as failed:
-            await self._lost_race(failed)
-            return False
-        except ReplyLost:
-            await self.calls.sync(session)
-            if (found := await self.calls.find(claimed.path, session=session)) is None:
+        while True:
+            try:
+                _, counted = await multi.commit(self.calls, create, count, session=session)
+            except MultiFailed as failed:
+                await self._lost_race(failed)
                 return False
-            claimed.token = found.stat.czxid
-            return found.data == marker
-        else:
-            assert isinstance(counted.reply, SetDataReply)
-            claimed.token = counted.reply.stat.mzxid
-            return True
+            except ReplyLost:
+                await self.calls.sync(session)
+                if found := await self.calls.find(claimed.path, session=session):
+                    claimed.token = found.stat.czxid
+                    return found.data == marker
+            else:
+                assert isinstance(counted.reply, SetDataReply)
+                claimed.token = counted.reply.stat.mzxid
+                return True
 
     async def _lost_race(self, failed: MultiFailed) -> None:
         """Create missing parts of the queue; raise any error that a lost race does not explain."""

@@ -420,6 +420,24 @@ async def test_after_a_lost_request_the_claim_of_another_worker_is_not_ours(fake
     assert await is_taken(zk.queue("/q").claim(wait=False))
 
 
+@pytest.mark.parametrize("lost", [OpCode.MULTI, OpCode.CREATE, OpCode.CREATE2, OpCode.SET_DATA])
+@pytest.mark.parametrize("drop", ["drop_request", "drop_reply"])
+@pytest.mark.parametrize(
+    "hold",
+    [
+        lambda zk: zk.lock("/x", wait=False),
+        lambda zk: zk.semaphore("/x", 1, wait=False),
+        lambda zk: zk.lease("/x", 60, wait=False),
+        lambda zk: zk.queue("/q").claim(wait=False),
+    ],
+    ids=["lock", "semaphore", "lease", "claim"],
+)
+async def test_a_lost_message_does_not_make_what_is_free_look_taken(fake, zk, hold, drop, lost):
+    await zk.queue("/q").put(b"")
+    getattr(fake, drop)(lost)
+    assert not await is_taken(hold(zk))
+
+
 async def test_a_claim_whose_reply_was_lost_has_its_token(fake, zk):
     queue = zk.queue("/q")
     await queue.put(b"")
