@@ -1,4 +1,4 @@
-"""The server of coord, in layers, from the ground up: see the map in docs/architecture.md."""
+"""The server of coord. docs/architecture.md describes its layers."""
 
 import os
 

@@ -282,10 +282,7 @@ def _checked(kind: type, fault: str, value: object) -> Any:
 
 _text = partial(_checked, str, "not a string")
 _integer = partial(_checked, int, "not a whole number")
-
-
-def _texts(value: object) -> tuple[str, ...]:
-    return tuple(map(_text, _checked(list, "not a list of strings", value)))
+_list = partial(_checked, list, "not a list of strings")
 
 
 def _tables(value: object) -> list[dict[str, Any]]:
@@ -298,17 +295,13 @@ def _milliseconds(value: object) -> int:
     return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else int(_integer(value))
 
 
-def _path(value: object) -> Path:
-    return located(_text(value)).absolute()
-
-
 _READERS: dict[object, Callable[[object], object]] = {
     int: _integer,
     str: _text,
     bool: partial(_checked, bool, "neither true nor false"),
-    Path: _path,
+    Path: lambda value: located(_text(value)).absolute(),
     Address: Address.parse,
-    tuple[str, ...]: _texts,
+    tuple[str, ...]: lambda value: tuple(map(_text, _list(value))),
 }
 """Converts a TOML value to a field's type, or raises ValueError."""
 

@@ -17,8 +17,7 @@ Rules
 import contextlib
 import ipaddress
 import ssl
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
@@ -26,7 +25,7 @@ from typing import Any, Final
 import attrs
 
 from coord.frozen import frozen
-from coord.pem import Renewed, authorities_in, load_identity, pem_faults, reason_of, stamps
+from coord.pem import authorities_in, load_identity, pem_faults, reason_of
 
 CLIENT_AUTH = {
     "none": ssl.CERT_NONE,
@@ -63,11 +62,6 @@ class CredentialFiles:
     def paths(self) -> tuple[Path | None, ...]:
         """The three files."""
         return (self.certificate, self.key, self.authority)
-
-    @property
-    def stamps(self) -> list[tuple[int, ...]]:
-        """A value that changes when a file changes."""
-        return stamps(self.paths)
 
 
 @frozen
@@ -156,13 +150,6 @@ def _authorities(path: Path) -> list[dict[str, Any]]:
     return context.get_ca_certs()
 
 
-def renewed(
-    files: CredentialFiles, now_s: Callable[[], float] = time.monotonic
-) -> Renewed[Contexts]:
-    """Return contexts that follow their files (rule 3); raises CredentialError."""
-    return Renewed(files.paths, lambda: contexts(files), lambda _fault: None, now_s)
-
-
 def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -173,8 +160,7 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
     load_identity(context, files.certificate, files.key)
     if files.authority is not None:
         context.load_verify_locations(**authorities_in(files.authority))
-        # the authority need not be self-signed
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # accept an intermediate authority
         context.verify_mode = mode
     return context
 

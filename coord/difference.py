@@ -52,7 +52,7 @@ def difference(before: bytes | None, after: bytes | None) -> list[str]:
 
 
 def visible(text: str) -> str:
-    r"""Return text with what a terminal would obey or hide written out, as `\x1b`; tabs stay."""
+    r"""Write out control and invisible characters, as in `\x1b`. Tabs stay."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c == "\t" else _escaped(c) for c in text)
@@ -63,7 +63,7 @@ def _escaped(char: str) -> str:
 
 
 def _is_binary(text: str) -> bool:
-    """Text with some bytes that are no UTF-8 is still text, as Java's properties in Latin-1."""
+    """A few bytes that are not UTF-8 make no binary data: Java's properties are in Latin-1."""
     odd = len(_undecoded(text))
     return "\0" in text or odd > len(text) / 4 or bool(odd and _has_controls(text))
 

@@ -20,25 +20,19 @@ _ANOTHER_SUPER: Final = (
 )
 
 
-def drift(config: Config, in_force: Configuration) -> tuple[str, ...]:
+def drift(config: Config, in_force: Configuration) -> Iterator[str]:
     """Describe each difference: the key, its value in the file, and its value in the ensemble."""
-    return (
-        *_compared("quorums", config.quorums, in_force.quorums),
-        *_members(config, in_force),
-        *(_settings(config, in_force.settings) if in_force.settings else ()),
-    )
-
-
-def _members(config: Config, in_force: Configuration) -> Iterator[str]:
+    yield from _compared("quorums", config.quorums, in_force.quorums)
     ours, theirs = ({member.id: member for member in each.members} for each in (config, in_force))
     for replica in sorted(ours.keys() | theirs.keys()):
-        own, other = ours.get(replica), theirs.get(replica)
-        if own is None:
+        if replica not in ours:
             yield f"replica {replica} is a member, but is not listed here"
-        elif other is None:
+        elif replica not in theirs:
             yield f"replica {replica} is listed here, but is not a member"
         else:
-            yield from _member(own, other)
+            yield from _member(ours[replica], theirs[replica])
+    if in_force.settings:
+        yield from _settings(config, jute.decode_all(Settings, in_force.settings))
 
 
 def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
@@ -56,8 +50,7 @@ def _role(member: EnsembleMember) -> str:
     return "observer" if member.role == MemberRole.OBSERVER else "voter"
 
 
-def _settings(config: Config, encoded: bytes) -> Iterator[str]:
-    settings = jute.decode_all(Settings, encoded)
+def _settings(config: Config, settings: Settings) -> Iterator[str]:
     yield from _compared("ttl", config.ttl, settings.ttl_nodes)
     if config.digest_algorithms:
         named, used = config.digest_algorithms, settings.digest_algorithms

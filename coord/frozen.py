@@ -26,7 +26,7 @@ __all__ = ["define", "frozen", "incomplete", "record"]
 
 
 class _Empty:
-    """Shows what attrs adds to a class; that depends on the versions of attrs and of Python."""
+    """A class without fields, which shows what this version of attrs and Python adds to a class."""
 
 
 _OWN: Final = frozenset({*vars(_Empty), "__slots__"})
@@ -61,7 +61,7 @@ _OF_ORDER: Final = {name: _Placeholder(name) for name in ("__lt__", "__le__", "_
 _OF_DEFINE: Final = {name: _Placeholder(name) for name in ("__attrs_own_setattr__",)}
 
 _twin_makers: Final[dict[type, Callable[[], type] | None]] = {}
-"""Every deferred class, and what makes its twin; None once the class is complete."""
+"""For each deferred class, the function that makes its twin; None once the class is complete."""
 
 
 def incomplete() -> list[type]:
@@ -140,8 +140,8 @@ else:
     define = partial(_deferred, attrs.define)
     frozen = partial(_deferred, attrs.frozen)
     record = partial(_deferred, attrs.define, unsafe_hash=True)
-    """`frozen` for what every write makes, some thirty objects.
+    """Like `frozen`, for the thirty or so objects that each write creates.
 
-    attrs guards a frozen object against assignments, also against those of its own `__init__`,
-    which then takes twice as long. Here type checkers see that nobody assigns.
+    The guard of a frozen class against assignments doubles the time of its `__init__`. A record has
+    no guard; the type checker refuses assignments instead.
     """

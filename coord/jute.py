@@ -32,7 +32,7 @@ from coord.frozen import frozen
 
 
 class DecodeError(ValueError):
-    """The bytes are no such record: too short, an impossible length, not UTF-8."""
+    """The bytes are too short, have an impossible length, or hold text that is not UTF-8."""
 
 
 class EncodeError(ValueError):

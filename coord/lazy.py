@@ -1,4 +1,4 @@
-"""What a start does not wait for: modules and regular expressions that few programs use."""
+"""Defers the import of modules and the compilation of patterns that few programs use."""
 
 import gc
 import os
@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 _IMPORTING: Final = threading.RLock()
-"""A fork waits for it: the child would wait for ever for an import that another thread began."""
+"""A fork waits for this lock. Otherwise the child could wait for ever for an unfinished import."""
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
         before=_IMPORTING.acquire,
@@ -38,14 +38,14 @@ class LazyModule:
 
 
 class _LazyPattern:
-    """What `re.compile` returns, compiled at its first use: that takes 0.3 ms."""
+    """A pattern that is compiled at its first use, because that takes 0.3 ms."""
 
     def __init__(self, pattern: str | bytes, flags: int = 0) -> None:
         self.pattern = pattern
         self._flags = flags
 
     def __getattr__(self, attribute: str) -> Any:
-        if attribute.startswith("_"):  # as `copy` asks of an object that is still empty
+        if attribute.startswith("_"):  # `copy` asks for such names before `__init__` has run
             raise AttributeError(attribute)
         found = getattr(re.compile(self.pattern, self._flags), attribute)
         setattr(self, attribute, found)
@@ -60,7 +60,7 @@ else:
 
 @contextmanager
 def lasting_imports() -> Iterator[None]:
-    """For a command's imports: the garbage collector skips what they make, also at the exit."""
+    """Wrap a command's imports, so that the garbage collector never scans their objects."""
     was_enabled, modules = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:

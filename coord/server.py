@@ -50,19 +50,12 @@ from coord.storage.founding import rescue_last_disk
 from coord.storage.recovery import way_out
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
+from coord.tasks import lifecycle, resources
 from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chore, Chores
 from coord.tasks.faults import Complaints
-from coord.tasks.lifecycle import (
-    before_a_signal,
-    can_begin,
-    finish_loading,
-    hand_over,
-    log_start,
-    warm_up,
-)
 from coord.tasks.listeners import Listeners
 from coord.tasks.lost_disks import LostDisks
 from coord.tasks.monitoring import COMMIT as COMMIT
@@ -71,13 +64,6 @@ from coord.tasks.open_files import OpenFiles
 from coord.tasks.poller import Poller
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
 from coord.tasks.reporting import Reporter
-from coord.tasks.resources import (
-    DiskSpace,
-    MemoryTrimmer,
-    disk_use,
-    process_usage,
-    take_descriptors,
-)
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import ListenError, listen
 from coord.tasks.writer import Writer
@@ -128,7 +114,7 @@ class Server:
                 self._checkpointer,
                 self,
                 random.SystemRandom().randint,
-                Measurements(process_usage, partial(disk_use, config.data_dir)),
+                Measurements(resources.process_usage, partial(resources.disk_use, config.data_dir)),
             )
         except BaseException:
             self._stop()
@@ -207,17 +193,17 @@ class Server:
             return error
         for line in self._storage.warnings:
             self.warn(line)
-        disk_space = DiskSpace(self._storage, self.replica.disk_reserve)
+        disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
         disk_space.look()
         nursery.start_soon(self._end_on_signal, signals)
-        for task in (warm_up, self._create_write_ahead_file, reporter.watch_certificates):
+        for task in (lifecycle.warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
         chores = Chores(
             listeners.follow_members,
             disk_space.look,
             self._monitoring.open_files.look,
             AddressFile(config.data_dir).look,
-            MemoryTrimmer().look,
+            resources.MemoryTrimmer().look,
             self.backups.look,
             LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).look,
             reporter.report,
@@ -248,9 +234,9 @@ class Server:
         return chores
 
     def _started(self) -> None:
-        log_start(self.config, self.tell, self.warn, began_empty=self._began_empty)
+        lifecycle.log_start(self.config, self.tell, self.warn, began_empty=self._began_empty)
         self._monitoring.reporter.remember(Line(Level.INFO, "this replica has started"))
-        finish_loading()
+        lifecycle.finish_loading()
 
     async def _create_write_ahead_file(self) -> None:
         """Create the write-ahead file once the format level rules out releases that ignore it."""
@@ -266,7 +252,7 @@ class Server:
 
     async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
         self._monitoring.reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
-        await hand_over(self.replica, self.loop.hurry, self.tell, signals)
+        await lifecycle.hand_over(self.replica, self.loop.hurry, self.tell, signals)
         self.loop.stop()
 
     def _end_writes(self) -> None:
@@ -300,7 +286,7 @@ Join = Callable[[Config], Awaitable[Config]]
 
 async def run(config: Config, join: Join | None = None) -> None:
     """Run one replica until it is told to end; raises StartError, StopError."""
-    take_descriptors()
+    resources.take_descriptors()
     fault = ""
     warn = partial(_warn, config.id)
     with (
@@ -309,7 +295,7 @@ async def run(config: Config, join: Join | None = None) -> None:
     ):
         for line in config.doubts:
             warn(line)
-        if not await can_begin(config, warn, service_manager, signals):
+        if not await lifecycle.can_begin(config, warn, service_manager, signals):
             return
         for _ in range(RELOADS_MAX + 1):
             fault = await _serve(config, join, service_manager, signals, suspects=bool(fault))
@@ -343,7 +329,8 @@ async def _serve(
     storage = _open_folder(config, suspects=suspects)
     if join is not None and config.join and storage.is_new:
         status = "waiting for the ensemble to join"
-        found = await before_a_signal(lambda: join(config), status, service_manager, signals)
+        asking = partial(join, config)
+        found = await lifecycle.before_a_signal(asking, status, service_manager, signals)
         if found is None:
             storage.close()
             return ""
@@ -389,11 +376,11 @@ def _go_on_alone(config: Config) -> None:
     """
     kept = rescue_last_disk(config.data_dir)
     if kept is not None:
-        text = (
+        _warn(
+            config.id,
             "all other voters have lost their data, and the file names none: a new ensemble begins"
-            f" with what is here; the old data are kept in {kept}"
+            f" with what is here; the old data are kept in {kept}",
         )
-        _warn(config.id, text)
 
 
 def _server(config: Config, storage: Storage, service_manager: ServiceManager) -> Server:

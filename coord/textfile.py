@@ -61,9 +61,8 @@ def decoded(data: bytes, first_line: int = 1) -> str:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
         before = data[: error.start].decode(encoding, errors="ignore")
-        found = (
-            f"{encoding.removesuffix('-sig').upper()}: it has the byte 0x{data[error.start]:02x}"
-        )
+        name = encoding.removesuffix("-sig").upper()
+        found = f"{name}: it has the byte 0x{data[error.start]:02x}"
         raise _unknown(before, first_line, found) from None
     if "\0" in text:
         found = "UTF-8: it has a zero byte, as UTF-16 without a byte order mark"

@@ -89,7 +89,8 @@ def test_clients_show_certificates_as_told_replicas_always(folder, names, client
 def test_files_that_change_are_read_again_and_bad_ones_change_nothing(tmp_path):
     seconds = iter((0, 0, 0.5, 1, 1.5, 2))
     authority = Authority(tmp_path)
-    kept = credentials.renewed(authority.files("replica"), lambda: next(seconds))
+    own = authority.files("replica")
+    kept = Renewed(own.paths, lambda: credentials.contexts(own), print, lambda: next(seconds))
     before = kept.newest
     authority.sign("replica", not_after=LONG_AGO)
     assert all(kept.newest is before for _ in range(3))

@@ -5,13 +5,17 @@ import attrs
 from coord import jute
 from coord.config import structure
 from coord.consensus.configuration import Configuration, MemberRole
-from coord.drift import drift
+from coord.drift import drift as differences
 from coord.state.genesis import Settings
 
 REPLICAS = [{"id": i, "peer": f"h{i}:2888", "client": f"h{i}:2181"} for i in (1, 2, 3)]
 FILE = structure({"id": 1, "data_dir": "/d", "replicas": REPLICAS})
 SETTINGS = jute.encode(Settings(1, b"k" * 32, b"p" * 16, None, False))
 RULING = Configuration(1, SETTINGS, FILE.quorums, FILE.members)
+
+
+def drift(config, in_force):
+    return tuple(differences(config, in_force))
 
 
 def test_each_difference_names_the_key_and_both_values():

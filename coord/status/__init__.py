@@ -1,1 +1,1 @@
-"""What a replica tells of itself, to people and to monitoring. It reads, and never writes."""
+"""A replica's reports for people and for monitoring. They only read its state."""

@@ -91,11 +91,11 @@ class Topic:
 
 
 STARTING: Final = 5
-"""This and the next two count election timeouts. For this long after a start, nobody is missed."""
+"""No absent replica is logged for this many election timeouts after a start."""
 LASTING: Final = 1.5
-"""A lost quorum is logged after this long. By then the leader has stepped down, and logged that."""
+"""A lost quorum is logged after this many election timeouts, when the leader has stepped down."""
 LEADERLESS: Final = 10
-"""A quorum that elects nobody is logged after this long."""
+"""A quorum that elects nobody is logged after this many election timeouts."""
 HOPELESS_MS: Final = 60_000
 HOPELESS: Final = Line(
     Level.WARNING,

@@ -313,26 +313,20 @@ def _spaced(replicas: Iterable[int]) -> str:
     return " ".join(map(str, replicas))
 
 
-def _number(name: str, text: str, status: Status) -> int | None:
-    """Return the number that stands for a text in `mntr`; None to leave the line out."""
-    if name == "coord_digest":
-        return status.digest & EXACT
-    if name == "coord_ensemble":
-        return status.configuration.ensemble & EXACT if status.configuration else 0
-    if name == "coord_newest":
-        return status.replica.node.last_index if text else None
-    if name == "coord_missing" or name.startswith("coord_warning_"):
-        return 1 if text else None
-    return None
-
-
 def _mntr(status: Status) -> str:
+    """Replace coord's own texts by numbers. Leave out those that are empty or have no number."""
+    numbers = {
+        "coord_digest": status.digest & EXACT,
+        "coord_ensemble": status.configuration.ensemble & EXACT if status.configuration else 0,
+        "coord_newest": status.replica.node.last_index,
+        "coord_missing": 1,
+    }
     rows: Figures = []
     for name, value in figures(status):
-        is_own_text = isinstance(value, str) and name.startswith("coord_")
-        shown = _number(name, str(value), status) if is_own_text else value
-        if shown is not None:
-            rows.append((name, shown))
+        if not (isinstance(value, str) and name.startswith("coord_")):
+            rows.append((name, value))
+        elif value and (name in numbers or name.startswith("coord_warning_")):
+            rows.append((name, numbers.get(name, 1)))
     return _lines(rows)
 
 

@@ -1,1 +1,1 @@
-"""Trio: one file per kind of task; each thin."""
+"""A replica's I/O: its loop, sockets, TLS, disk threads and periodic checks."""

@@ -3,9 +3,9 @@
 The client requests each piece, so the replica never reads ahead. The tree's file grows meanwhile,
 because LMDB reuses no page that the backup may still read; `snapshots` limits that growth.
 
-A followed backup goes on with the entries that were written during the backup. The replica keeps
-them until half as many again have been applied. A client that has not read them by then is barely
-faster than the writers, and a long log takes disk space for good.
+A followed backup goes on with the entries that were written during the backup. If those are
+N entries, the replica keeps them until it has applied N/2 more. A client that has not read them by
+then is barely faster than the writers, and the log's file never shrinks.
 """
 
 import math
@@ -68,7 +68,7 @@ class LiveBackups(Backups):
         self._followed_s = self._fed_s = -math.inf
         """When the followed backup last asked, and when it last got entries or lacked none."""
         self._offered = 0, 0
-        """The index that the followed backup must reach next, and when that was the newest."""
+        """The index that the followed backup must reach next, and when it was the newest index."""
 
     def piece(self, caller: Caller, number: int, *, is_super: bool) -> bytes | None:
         """Return a piece; None while another client has its turn or a checkpoint is awaited.

@@ -18,8 +18,8 @@ from coord.wire.connection import ServerState
 from coord.wire.records import Id
 
 TERSE_BYTES: Final = 100
-"""A client with shorter requests gets a quarter of its share of bytes. A round's time depends on
-its number of requests, and this keeps them below about 3,000."""
+"""A client whose requests are shorter than this is read only a quarter of `Poller.share_bytes`.
+That keeps a round below about 3,000 requests, whose number decides its duration."""
 
 
 class ClientSocket:

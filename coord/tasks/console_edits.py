@@ -1,4 +1,4 @@
-"""Carries out what editors post: previews, saves, deletes, history. See `coord.console.editing`.
+"""Answers an editor's posts: previews, saves, deletes, history. See `coord.console.editing`.
 
 A write goes through a short client session at this replica, over a pair of sockets. So it passes
 the same checks and the same audit log as any client's write.
@@ -11,7 +11,7 @@ import sys
 from base64 import b64decode, b64encode
 from collections import deque
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from subprocess import CalledProcessError
 from typing import Any, Final
@@ -88,8 +88,16 @@ class PostedEdit:
 class ConsoleSession:
     """Sends one request at a time."""
 
-    def __init__(self, stream: trio.SocketStream) -> None:
-        self._stream = stream
+    def __init__(self, admit: Admit, browser: str) -> None:
+        """Connect for a user at the address `browser`; close `stream` afterwards.
+
+        The replica sees the address `console@HOST:PORT`. It names the browser in the audit log, and
+        matches no ACL of the scheme `ip`: behind a proxy or a tunnel it would be the wrong one.
+        """
+        ours, theirs = socket.socketpair()
+        theirs.settimeout(0)
+        admit(theirs, f"console@{browser}")
+        self.stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
         self._protocol = ClientConnection()
         self._events: deque[ClientEvent] = deque()
 
@@ -100,6 +108,11 @@ class ConsoleSession:
         await self.call(OpCode.AUTH, AuthRequest(0, "digest", credential), Xid.AUTH)
         await self.call(OpCode.SYNC, SyncRequest("/"))
 
+    async def end(self) -> None:
+        """Close the session. If that fails, it expires."""
+        with trio.move_on_after(CLOSE_WITHIN_S), suppress(trio.BrokenResourceError):
+            await self.call(OpCode.CLOSE_SESSION)
+
     async def call(self, opcode: OpCode, request: object = None, xid: int = 1) -> bytes:
         """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
         reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
@@ -109,35 +122,13 @@ class ConsoleSession:
         return reply.body
 
     async def _exchange(self, frame: bytes) -> ClientEvent:
-        await self._stream.send_all(frame)
+        await self.stream.send_all(frame)
         while not self._events:
-            data = await self._stream.receive_some()
+            data = await self.stream.receive_some()
             if not data:
                 raise trio.BrokenResourceError
             self._events += self._protocol.receive(bytes(data))
         return self._events.popleft()
-
-
-@asynccontextmanager
-async def console_session(
-    admit: Admit, browser: str, credential: bytes
-) -> AsyncIterator[ConsoleSession]:
-    """Open a session for a user at the address `browser`.
-
-    The replica sees the address `console@HOST:PORT`. It names the browser in the audit log, and
-    matches no ACL of the scheme `ip`: behind a proxy or a tunnel it would be the wrong one.
-    """
-    ours, theirs = socket.socketpair()
-    theirs.setblocking(False)  # noqa: FBT003
-    admit(theirs, f"console@{browser}")
-    async with trio.SocketStream(trio.socket.from_stdlib_socket(ours)) as stream:
-        session = ConsoleSession(stream)
-        await session.begin(credential)
-        try:
-            yield session
-        finally:
-            with trio.move_on_after(CLOSE_WITHIN_S), suppress(trio.BrokenResourceError):
-                await session.call(OpCode.CLOSE_SESSION)
 
 
 class ConsoleEdits:
@@ -242,9 +233,12 @@ class ConsoleEdits:
         """Open the user's session, and turn its failures into refusals."""
         self._tree(request)  # refuses a user whom `require_auth` would
         credential, has_begun = request.authorization.partition(b" ")[2], False
+        session = ConsoleSession(self._admit, request.peer)
         try:
             with trio.fail_after(WRITE_WITHIN_S):
-                async with console_session(self._admit, request.peer, credential) as session:
+                async with session.stream, AsyncExitStack() as stack:
+                    await session.begin(credential)
+                    stack.push_async_callback(session.end)
                     has_begun = True
                     yield session
         except errors.ZooKeeperError as error:
@@ -261,16 +255,13 @@ class ConsoleEdits:
 async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
     """Return the result of a job of `console_job`."""
     command = [sys.executable, "-P", "-m", "coord.tasks.console_job"]
+    given = json.dumps(job).encode()
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     try:
         with trio.fail_after(JOB_WITHIN_S):
             async with turn:
                 done = await trio.run_process(
-                    command,
-                    stdin=json.dumps(job).encode(),
-                    capture_stdout=True,
-                    capture_stderr=True,
-                    env=environment,
+                    command, stdin=given, capture_stdout=True, capture_stderr=True, env=environment
                 )
     except trio.TooSlowError:
         raise NotShownError(504, f"that takes over {JOB_WITHIN_S:g} s: use the commands") from None

@@ -1,4 +1,4 @@
-"""Puts together what answers at the admin address: the console, and the pages for monitoring."""
+"""Builds the site at the admin address: the console, and the pages for monitoring."""
 
 import random
 import socket

@@ -6,7 +6,7 @@ a quick disk, and a thread to a slow one.
 
 In between, the loop writes only if it rarely has other work: another write, a read, or a message
 from a replica with a quicker disk. Only a thread's write shows all such work, and only the loop's
-write shows the disk's true speed. So the other way is tried now and then.
+write shows the disk's true speed. So after 200 writes the other way gets a short trial.
 """
 
 from typing import Final

@@ -17,20 +17,15 @@ from typing import Final
 import trio
 
 from coord.config import Config
-from coord.credentials import renewed
+from coord.credentials import contexts
+from coord.pem import Renewed
 from coord.replica.replica import Replica
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.faults import OWN_FAULTS, Complaints, described
 from coord.tasks.mesh import Mesh
 from coord.tasks.poller import Poller
 from coord.tasks.resources import client_descriptors
-from coord.tasks.sockets import (
-    ListenError,
-    caller_text,
-    host_of,
-    is_hidden,
-    listen,
-)
+from coord.tasks.sockets import ListenError, caller_text, host_of, is_hidden, listen
 from coord.tasks.tls import HandshakeError, Handshakes, Stream, speaks_tls
 from coord.wire.records import Id
 
@@ -63,7 +58,7 @@ class Listener:
         self._admit = admit
         self._complain = complain
         self._descriptors_max = descriptors_max
-        self._spare = _open_spare()
+        self._spare = os.open(os.devnull, os.O_RDONLY)
         poller.add(sock.fileno(), self)
 
     def ready(self, _events: int) -> None:
@@ -101,7 +96,7 @@ class Listener:
         os.close(self._spare)
         with contextlib.suppress(OSError):
             self._socket.accept()[0].close()
-        self._spare = _open_spare()
+        self._spare = os.open(os.devnull, os.O_RDONLY)
 
     def flush(self) -> None:
         """Do nothing: a listener has no output."""
@@ -111,10 +106,6 @@ class Listener:
         self._poller.remove(self._socket.fileno())
         self._socket.close()
         os.close(self._spare)
-
-
-def _open_spare() -> int:
-    return os.open(os.devnull, os.O_RDONLY)
 
 
 class Listeners:
@@ -133,7 +124,9 @@ class Listeners:
         self._poller = poller
         self._replica = replica
         self._complain = Complaints(warn).say
-        self._contexts = None if config.tls is None else renewed(config.tls)
+        tls = config.tls
+        # `Reporter` logs a bad renewal, so it is ignored here.
+        self._contexts = Renewed(tls.paths, partial(contexts, tls), lambda _: None) if tls else None
         self._client_handshakes = Handshakes()
         self._nursery = nursery
         self._mesh = Mesh(config, poller, replica, warn, nursery, self._contexts)

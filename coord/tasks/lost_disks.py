@@ -14,9 +14,9 @@ LOOK_EVERY_S: Final = 1.0
 class LostDisks:
     """A chore that keeps the record up to date.
 
-    The record lets an operator continue with this replica alone, by removing the others from its
-    file. A file that named no others before expresses no such wish: the ensemble may have grown
-    since it was written. So nothing is added while the replica `is_alone` in its file.
+    With the record, an operator can continue with this replica alone by removing the others from
+    its file. Nothing is added while the file names no others: that file may only be older than the
+    ensemble's growth, and would then look like such a removal.
     """
 
     def __init__(self, replica: Replica, folder: Path, *, is_alone: bool) -> None:

@@ -77,7 +77,7 @@ class Mesh:
         self._nursery = nursery
         self._contexts = contexts
         self.handshakes = Handshakes()
-        """Apart from those of clients, which must not keep a peer out."""
+        """Clients have their own, so that their unfinished handshakes keep no peer out."""
         self._silence_ms = max(SILENCE_MIN_MS, 2 * config.election_ms)
         self._dialing: dict[int, trio.CancelScope] = {}
 

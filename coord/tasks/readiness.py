@@ -21,7 +21,7 @@ BROKEN: Final = 0x08 | 0x10
 TURN_S: Final = 0.005
 """How long a wait may block Trio's thread if it cannot see whether Trio has work."""
 _ALL: Final = 1 << 30
-"""No limit on events: a poll that serves nobody must not cost a descriptor its turn."""
+"""No limit on events. A poll that only waits must not advance the descriptors' turns."""
 
 
 class Readiness(Protocol):

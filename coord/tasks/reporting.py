@@ -10,7 +10,9 @@ import trio
 from coord import credentials
 from coord.config import Config
 from coord.consensus.configuration import Configuration
+from coord.credentials import CredentialError, CredentialFiles
 from coord.drift import drift
+from coord.pem import stamps
 from coord.replica.replica import Replica
 from coord.status.event_log import EventLog, Level, Line
 from coord.tasks.chores import IDLE_TIMES
@@ -84,7 +86,7 @@ class FileComparison:
         is_due = now_ms - self._serves_since_ms >= DRIFT_MS and in_force is not self._compared
         if self._config.join or in_force is None or not is_due:
             return
-        found, is_first = drift(self._config, in_force), self._compared is None
+        found, is_first = tuple(drift(self._config, in_force)), self._compared is None
         self._compared = in_force
         self._differences = tuple(each for each in found if is_first or each in self._differences)
         if is_first and found:
@@ -186,12 +188,12 @@ class Reporter:
         files = self._config.tls
         if files is None:
             return
-        in_use = seen = files.stamps
+        in_use = seen = stamps(files.paths)
         while True:
             known, before = self._certificate_warning, in_use
             try:
                 self._certificate_warning, in_use = await self._certificate_trouble(files), seen
-            except credentials.CredentialError as error:
+            except CredentialError as error:
                 kept = KEPT if seen != in_use else ""
                 self._certificate_warning = f"{kept}{error}"
             warning = self._certificate_warning
@@ -202,7 +204,7 @@ class Reporter:
                 self._tell(Line(Level.INFO, text))
             seen = await _changed(files, seen)
 
-    async def _certificate_trouble(self, files: credentials.CredentialFiles) -> str:
+    async def _certificate_trouble(self, files: CredentialFiles) -> str:
         peer, has_links = self._config.own.peer, not self._config.is_alone
         is_shown = has_links and self._config.has_tls_peers and not peer.is_wildcard
         host = certified_name(peer.host) if is_shown else ""
@@ -211,9 +213,7 @@ class Reporter:
         )
 
 
-async def _changed(
-    files: credentials.CredentialFiles, known: list[tuple[int, ...]]
-) -> list[tuple[int, ...]]:
+async def _changed(files: CredentialFiles, known: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
     """Return the files' stamps once they have changed, or after CERTIFICATES_EVERY_S.
 
     The stamps must be stable for one look, because the files are replaced one after the other.
@@ -222,7 +222,7 @@ async def _changed(
     with trio.move_on_after(CERTIFICATES_EVERY_S):
         while True:
             await trio.sleep(CHANGES_EVERY_S)
-            before, seen = seen, files.stamps
+            before, seen = seen, stamps(files.paths)
             if before == seen != known:
                 return seen
-    return files.stamps
+    return stamps(files.paths)

@@ -26,8 +26,11 @@ class DiskSpace:
 
     def __init__(self, storage: Storage, room: DiskReserve) -> None:
         self._storage = storage
-        self._has_log_volume = _has_own_volume(storage.folder.path / LOG)
         self._room = room
+        self._has_log_volume = False
+        with contextlib.suppress(OSError):
+            folder = storage.folder.path
+            self._has_log_volume = (folder / LOG).stat().st_dev != folder.stat().st_dev
 
     def look(self) -> float:
         """Measure the volumes. Return the pause until the next look: short if one may fill soon."""
@@ -42,13 +45,6 @@ class DiskSpace:
                 self._room.looked_at_log(Space(total, free, storage.log.reusable_bytes, 0))
         left = [each.space.free_bytes for each in self._room.volumes if each.space is not None]
         return ROOMY_EVERY_S if min(left, default=0) > ROOMY_BYTES else DISK_EVERY_S
-
-
-def _has_own_volume(folder: Path) -> bool:
-    try:
-        return folder.stat().st_dev != folder.parent.stat().st_dev
-    except OSError:
-        return False
 
 
 MEMORY_EVERY_S: Final = 3.0

@@ -127,21 +127,20 @@ async def is_hidden(name: Address, others: Iterable[Address]) -> bool:
 
     Debian's hosts file puts a host's own name at 127.0.1.1.
     """
-    try:
-        if not await _is_loopback(name):
-            return False
-    except UnknownNameError:
+    if not await _is_loopback(name):
         return False
     for other in others:
-        with contextlib.suppress(UnknownNameError):
-            if not await _is_loopback(other):
-                return True
+        if await _is_loopback(other) is False:
+            return True
     return False
 
 
-async def _is_loopback(address: Address) -> bool:
-    places = [place[0].partition("%")[0] for _, place in await _resolve(address)]
-    return all(ipaddress.ip_address(host).is_loopback for host in places)
+async def _is_loopback(address: Address) -> bool | None:
+    """None if the name is not known."""
+    with contextlib.suppress(UnknownNameError):
+        hosts = [place[0].partition("%")[0] for _, place in await _resolve(address)]
+        return all(ipaddress.ip_address(host).is_loopback for host in hosts)
+    return None
 
 
 async def _resolve(address: Address) -> list[tuple[int, Any]]:

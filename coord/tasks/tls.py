@@ -51,10 +51,6 @@ async def await_certificate(files: CredentialFiles, warn: Callable[[str], None])
             return
 
 
-class NoTlsError(ConnectionError):
-    """The other side has sent something other than a handshake."""
-
-
 class TlsSocket:
     """A connected socket with its TLS state."""
 
@@ -118,12 +114,12 @@ class TlsSocket:
             except BlockingIOError:
                 return False
             if not piece:
-                raise NoTlsError("it ended the connection during the handshake")
+                raise ConnectionError("it ended the connection during the handshake")
             record += piece
             if len(record) == RECORD_HEADER_BYTES:
                 length = int.from_bytes(record[3:])
                 if record[0] not in RECORD_TYPES or length > RECORD_BYTES_MAX:
-                    raise NoTlsError("it does not speak TLS")
+                    raise ConnectionError("it does not speak TLS")
                 self._record_bytes += length
         self._incoming.write(record)
         self._record = bytearray()
@@ -151,19 +147,16 @@ class TlsSocket:
         """Decrypt all input (rule 2). Return its size, and whether the stream has ended."""
         size = 0
         try:
-            while piece := self._read(view[size:]):
+            # With a buffer, `read` returns a count, whatever its type stub says.
+            while piece := cast("int", self._tls.read(len(view) - size, view[size:])):
                 size += piece
         except ssl.SSLWantReadError:
             return size, False
         except ssl.SSLZeroReturnError:
-            return size, True
+            pass
         except ssl.SSLError as error:
             self.fault = reason_of(error)
         return size, True
-
-    def _read(self, view: memoryview) -> int:
-        # With a buffer, `read` returns a count, whatever its type stub says.
-        return cast("int", self._tls.read(len(view), view))
 
     def encrypt(self, data: bytes | memoryview) -> None:
         """Encrypt bytes for the next `push`. Raises OSError."""
@@ -249,7 +242,10 @@ class Handshakes:
         try:
             with trio.fail_after(seconds):
                 while not await self._take_turn(tls):
-                    await _wait_for(tls)
+                    if tls.push():
+                        await trio.lowlevel.wait_readable(tls.fileno())
+                    else:
+                        await trio.lowlevel.wait_writable(tls.fileno())
                 while not tls.push():
                     await trio.lowlevel.wait_writable(tls.fileno())
             is_done = True
@@ -268,13 +264,6 @@ class Handshakes:
     async def _take_turn(self, tls: TlsSocket) -> bool:
         async with self._turn:
             return tls.shake_hands()
-
-
-async def _wait_for(tls: TlsSocket) -> None:
-    if tls.push():
-        await trio.lowlevel.wait_readable(tls.fileno())
-    else:
-        await trio.lowlevel.wait_writable(tls.fileno())
 
 
 async def _say_farewell(tls: TlsSocket) -> None:

@@ -68,7 +68,7 @@ import trio
 from coord import frozen, server
 left = lambda: sum(cls.__module__ == "coord.consensus.messages" for cls in frozen.incomplete())
 before = left()
-trio.run(server.warm_up)
+trio.run(server.lifecycle.warm_up)
 print(before > 10, left())
 """
     assert run_python("-c", program).split() == ["True", "0"]
