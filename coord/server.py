@@ -51,16 +51,14 @@ from coord.storage.recovery import way_out
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
 from coord.tasks import lifecycle, resources
-from coord.tasks.address_file import AddressFile
 from coord.tasks.backups import LiveBackups
 from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chore, Chores
 from coord.tasks.faults import Complaints
+from coord.tasks.folder_chores import AddressFile, LostDisks, OpenFiles
 from coord.tasks.listeners import Listeners
-from coord.tasks.lost_disks import LostDisks
 from coord.tasks.monitoring import COMMIT as COMMIT
 from coord.tasks.monitoring import Monitoring
-from coord.tasks.open_files import OpenFiles
 from coord.tasks.poller import Poller
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
 from coord.tasks.reporting import Reporter

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import names
-from coord.tasks.address_file import ADDRESSES, AddressFile, stored_addresses
+from coord.tasks.folder_chores import ADDRESSES, AddressFile, stored_addresses
 
 
 class HeldResolver:

@@ -13,13 +13,13 @@ import attrs
 import pytest
 import trio
 
-from coord import server
+from coord import jute, server
 from coord.config import structure
 from coord.replica.divergence import StateDiffersError
 from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.replica.origin import OvertakenError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
-from coord.state.genesis import NewerReleaseError
+from coord.state.genesis import SEVENTH_RULES, NewerReleaseError, Settings
 from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
@@ -28,6 +28,7 @@ from coord.tasks.admin import only_metrics
 from coord.tasks.console_site import AdminSite
 from coord.tasks.service_manager import ServiceManager
 from coord.wire.address import Address
+from coord.wire.records import Id
 from tests.ensemble.processes import reserve_ports
 from tests.storage.test_backups import config
 
@@ -318,3 +319,48 @@ async def test_the_admin_site_resets_only_for_a_get_and_contains_a_failing_chore
 def test_the_metrics_address_has_only_metrics(built):
     ask = partial(only_metrics, built._monitoring.status)
     assert [ask(AdminRequest(path)).status for path in ("/metrics", "/commands")] == [200, 404]
+
+
+def test_each_key_of_the_file_reaches_its_setting(tmp_path):
+    limits = {
+        "outstanding_max": 11,
+        "request_bytes_max": 2 << 20,
+        "connects_max": 12,
+        "connects_per_s": 13,
+        "connections_per_host": 14,
+        "local_sessions": "keep",
+    }
+    times = {"tick_ms": 100, "heartbeat_ms": 30, "election_ms": 400, "session_max_ms": 900}
+    users = {"super_users": ["x509:CN=a:b"], "require_auth": ["sasl"], "super_digest": "super:x"}
+    file = config(tmp_path, readmit="manual", ttl=True, audit=True, **limits, **times, **users)
+    made, plain = (server._settings_of(each, 7, 0) for each in (file, config(tmp_path)))
+    assert {key: getattr(made.limits, key) for key in limits} == limits
+    assert (made.tick_ms, made.node.heartbeat_ms, made.node.election_ms) == (100, 30, 400)
+    assert (made.limits.session_timeouts_ms, made.limits.require_auth) == ((200, 900), {"sasl"})
+    assert (made.super_users, made.super_digest) == ({Id("x509", "CN=a:b")}, "super:x")
+    assert (made.readmits, plain.readmits, bool(made.audit), plain.audit) == (0, 1, 1, None)
+    assert (plain.super_digest, plain.joins, plain.limits.deletions_kept) == (None, False, 0)
+    first, second = (jute.decode_all(Settings, each.node.genesis) for each in (made, plain))
+    assert (first.ttl_nodes, first.super_digest, second.ttl_nodes) == (True, "super:x", False)
+    assert first.password_key != second.password_key
+    assert first.path_key != second.path_key
+
+
+@pytest.mark.parametrize(
+    ("applied", "level", "calls"), [(0, SEVENTH_RULES, 0), (1, 1, 0), (1, SEVENTH_RULES, 2)]
+)
+async def test_the_write_ahead_file_waits_for_its_level_and_for_room(
+    autojump_clock, monkeypatch, applied, level, calls
+):
+    async def in_thread(_job):
+        tried.append(1)
+        if len(tried) == 1:
+            raise DiskFull
+
+    tried, machine = [], SimpleNamespace(settings=SimpleNamespace(format_level=level))
+    replica = SimpleNamespace(machine=machine, applied=SimpleNamespace(index=applied))
+    running = SimpleNamespace(replica=replica, _storage=SimpleNamespace(write_ahead=None))
+    monkeypatch.setattr(trio.to_thread, "run_sync", in_thread)
+    with trio.move_on_after(100):
+        await Server._create_write_ahead_file(running)
+    assert len(tried) == calls

@@ -17,7 +17,7 @@ from coord.config import Config
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
 from coord.storage.file_systems import doubts
-from coord.tasks.address_file import stored_addresses
+from coord.tasks.folder_chores import stored_addresses
 from coord.tasks.monitoring import NOT_COMPILED
 from coord.tasks.service_manager import ServiceManager
 from coord.tasks.sockets import await_places

@@ -14,7 +14,7 @@ from coord.status.four_letter_words import answer, refusal
 from coord.status.status import ServerFacts, Status
 from coord.tasks.backups import LiveBackups
 from coord.tasks.faults import FAILED_ANSWER, Containment
-from coord.tasks.open_files import OpenFiles
+from coord.tasks.folder_chores import OpenFiles
 from coord.tasks.replica_loop import clock_ms
 from coord.tasks.reporting import Reporter
 

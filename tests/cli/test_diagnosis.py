@@ -2,7 +2,15 @@
 
 import pytest
 
-from coord.status.diagnosis import DISK_FULL, NOT_SERVING, VOTE_LOST, WELL, diagnose, remarks
+from coord.status.diagnosis import (
+    DISK_FULL,
+    NOT_SERVING,
+    VOTE_LOST,
+    WELL,
+    diagnose,
+    leader_of,
+    remarks,
+)
 
 DOWN = {"address": "", "fault": "Connection refused"}
 SECOND_DOWN = DOWN | {"address": "c2:2181"}
@@ -139,3 +147,16 @@ def test_a_replica_that_is_not_compiled_is_remarked_on():
     row = replica(1, not_compiled="no gcc", warning_1="a warning")
     slower = "c1:2181 is slower than it could be, for it is not compiled: no gcc"
     assert list(remarks(row, [row])) == [slower, "c1:2181: a warning"]
+
+
+def test_the_leader_is_that_of_the_newest_epoch_in_which_a_replica_serves():
+    rows = [replica(1, epoch="9", leader="3"), replica(2, epoch="10", leader="2")]
+    looking = replica(3, "looking", epoch="11", leader="1")
+    assert (leader_of([*rows, looking]), leader_of([looking, DOWN])) == (2, 0)
+
+
+def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
+    rows = [LEADER, replica(2, files_gone="1"), replica(3)]
+    assert diagnose(rows).exit_status == VOTE_LOST
+    assert diagnose(rows).findings[-1].startswith("files are gone at replica 2: stop no replica")
+    assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL

@@ -338,3 +338,29 @@ def test_replicas_that_answer_but_elect_nobody_are_an_error_after_ten_timeouts(q
         assert error not in quiet.news(one)
         quiet.run(3000)
         assert quiet.news(one) == [error]
+
+
+def test_the_summary_is_the_gravest_trouble_or_else_the_leader(quiet):
+    leader, log = quiet.leader, quiet.logs[quiet[quiet.leader]]
+    assert EventLog(quiet[leader].replica).summary == "no leader is known yet"
+    assert log.summary.startswith("this replica leads")
+    others = quiet.followers
+    quiet.stop(*others)
+    quiet.run(3000)
+    assert log.summary.startswith("writes stop: start replica")
+    quiet.start(*others)
+    quiet.run(3000)
+    assert " leads (epoch " in log.summary
+
+
+def test_a_change_of_members_is_logged_only_once_it_is_committed(quiet):
+    leader, (kept, removed) = quiet.leader, quiet.followers
+    quiet.pause(kept, removed)
+    quiet.node(leader).change(quiet.configuration([leader, kept]))
+    quiet.run(300)
+    assert quiet.news(leader) == []
+    quiet.resume()
+    quiet.run(500)
+    voters = ", ".join(map(str, sorted([leader, kept])))
+    changes = [text for _level, text in quiet.news(leader) if "members" in text]
+    assert changes[-1] == f"the members have changed: voters {voters}; quorums majority"

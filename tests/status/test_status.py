@@ -13,8 +13,8 @@ from coord.operations.slices import SLICE_NAMES
 from coord.status.admin_pages import page
 from coord.status.diagnosis import diagnose
 from coord.status.four_letter_words import answer
-from coord.status.quorums import majority_lag, missing, votes
-from coord.status.status import Status
+from coord.status.quorums import is_spare, majority_lag, missing, votes
+from coord.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient
 
@@ -225,3 +225,45 @@ def test_a_digest_in_mntr_survives_a_tool_that_has_only_floats():
     status.digest = (1 << 64) - 1
     digest = int(re.search(rb"zk_coord_digest\t(\d+)", answer("mntr", status))[1])
     assert int(float(digest)) == digest > 0
+
+
+@pytest.mark.parametrize(
+    ("quorums", "expected"),
+    [("majority", True), ("simple L=3 R=1", False), ("simple L=1 R=3", False)],
+)
+def test_a_replica_is_spare_if_the_others_can_both_elect_and_commit(quorums, expected):
+    assert is_spare(ServedEnsemble.led(3, quorums)[1].replica) == expected
+
+
+def test_buckets_add_up_and_labels_are_escaped():
+    replica = ServedEnsemble.led(1)[1].replica
+    replica.measurements.log_syncs.__init__()
+    for took_ms in (0.1, 0.7, 0.7, 3.0):
+        replica.measurements.log_syncs.add(took_ms)
+    facts = ServerFacts(warnings=('a "b" \\ c\n',))
+    text = page("/metrics", Status(replica, facts)).body.decode()
+    buckets = re.findall(r'coord_log_sync_seconds_bucket{le="(.*)"} (\d+)', text)[:5]
+    assert dict(buckets) == {
+        "0.00025": "1",
+        "0.0005": "1",
+        "0.001": "3",
+        "0.002": "3",
+        "0.005": "4",
+    }
+    (info,) = re.findall(r"(?m)^coord_info.*", text)
+    assert r'coord_warning_1="a \"b\" \\ c\n"' in info
+    assert not re.search("coord_(digest|newest|votes)=", info)
+
+
+def test_mntr_has_a_number_for_a_text_only_while_there_is_that_text(three):
+    def numbers():
+        lines = answer("mntr", Status(replica)).decode().splitlines()
+        found = dict(line.removeprefix("zk_coord_").split("\t") for line in lines)
+        return [found.get(name) for name in ("missing", "newest", "quorums")]
+
+    replica, client = three[three.leader].replica, three.client(three.leader)
+    assert numbers() == [None, None, None]
+    three.stop(*three.followers)
+    client.create("/a")
+    three.run(100)
+    assert numbers() == ["1", str(replica.node.last_index), None]

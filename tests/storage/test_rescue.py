@@ -14,7 +14,7 @@ from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, Sto
 from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.founding import Rescue, rescue_last_disk
 from coord.storage.storage import Storage
-from coord.tasks.lost_disks import LostDisks
+from coord.tasks.folder_chores import LostDisks
 from tests.replica.ensemble import ServedEnsemble
 from tests.storage import samples
 from tests.storage.samples import spoil

@@ -8,7 +8,7 @@ import pytest
 from coord.status.event_log import Level
 from coord.storage.errors import StorageFailed
 from coord.storage.storage import Storage
-from coord.tasks.open_files import OpenFiles
+from coord.tasks.folder_chores import OpenFiles
 
 LOST, ANEW = "first take a backup", "restart this replica, and it makes them anew"
 

@@ -14,7 +14,9 @@ from coord import credentials
 from coord.config import structure
 from coord.replica.messages import MemberAddresses
 from coord.status.event_log import Level, Line
-from coord.tasks.reporting import LASTING_S, LOOK_EVERY_S, LastingTrouble, Reporter
+from coord.tasks import reporting
+from coord.tasks.chores import IDLE_TIMES
+from coord.tasks.reporting import LASTING_S, LOOK_EVERY_S, FileComparison, LastingTrouble, Reporter
 from coord.tasks.service_manager import ServiceManager
 from tests.certificates import LONG_AGO, Authority
 from tests.episodes import twice
@@ -158,3 +160,34 @@ def test_only_a_stuck_write_or_a_wrong_clock_is_a_trouble_of_the_host(monkeypatc
         replica.paused_ms += 4000 * (cause == "pause")
         syncs.count += cause == "busy"
     assert [warning in text for text in reporter.warnings] == [True] * bool(warning)
+
+
+def test_after_the_end_nothing_is_logged_and_the_console_has_the_same_lines():
+    ensemble, reporter, lines = narrated("majority")
+    reporter.end("ending")
+    ensemble.run(2000)
+    reporter.report()
+    assert lines == [line for _ms, line in reporter.events] == [Line(Level.INFO, "ending")]
+
+
+def test_a_short_watchdog_is_served_in_time_by_an_idle_replica():
+    _ensemble, reporter, _lines = narrated("majority")
+    reporter._service_manager = ServiceManager({"WATCHDOG_USEC": "2000000"})
+    assert reporter.report() * IDLE_TIMES == 1
+
+
+def test_a_replica_that_joined_does_not_compare_its_file():
+    ensemble, file = ServedEnsemble.led(2), attrs.evolve(config("simple L=2 R=1"), join="a:1")
+    comparison = FileComparison(file, ensemble[1].replica)
+    for _ in range(2):
+        assert list(comparison.look()) == []
+        ensemble.run(6000)
+
+
+async def test_certificates_count_as_changed_once_all_files_have_stopped_changing(
+    monkeypatch, autojump_clock
+):
+    looks = iter(["old", "half", "new", "new"])
+    monkeypatch.setattr(reporting, "stamps", lambda _paths: next(looks))
+    assert await reporting._changed(SimpleNamespace(paths=()), "old") == "new"
+    assert trio.current_time() == 4 * reporting.CHANGES_EVERY_S

@@ -3,6 +3,8 @@
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 from coord.replica.disk_reserve import MIB, DiskReserve
 from coord.storage.storage import Storage
 from coord.tasks import resources
@@ -128,3 +130,19 @@ def test_only_memory_that_has_grown_is_looked_at_and_takes_a_small_share_of_the_
         memory.look()
         process.now += 1
     assert len(process.given_at) == 100 * resources.SHARE / 0.01
+
+
+@pytest.mark.parametrize(("allowed", "taken"), [(1 << 30, 1 << 30), (10_240, 8192), (1024, 1024)])
+def test_the_limit_on_open_files_is_raised_as_far_as_the_system_lets(monkeypatch, allowed, taken):
+    def set_limit(_kind, wanted):
+        if wanted[0] > allowed:
+            raise ValueError("not allowed")
+        limits[:] = wanted
+
+    limits = [1024, 1 << 30]
+    system = SimpleNamespace(RLIMIT_NOFILE=0, getrlimit=lambda _: limits, setrlimit=set_limit)
+    monkeypatch.setattr(resources, "unix", system)
+    resources.take_descriptors()
+    assert (limits, resources.client_descriptors()) == ([taken, 1 << 30], taken - 64)
+    limits[0] = 100
+    assert resources.client_descriptors() == 75
