@@ -3,8 +3,8 @@
 import pytest
 
 from coord.cli.servers import client_config
+from coord.cli.watch import Watching
 from coord.client import Auth
-from coord.client.config import for_any_client
 
 
 @pytest.mark.parametrize(
@@ -15,8 +15,10 @@ from coord.client.config import for_any_client
         ("zks://a:1/app?timeout=6s\n", "zks://a:1/app?timeout=6s"),
     ],
 )
-def test_a_command_is_told_the_servers_as_any_client_reads_them(hosts, said):
-    assert for_any_client(hosts) == said
+def test_a_command_is_told_the_servers_as_any_client_reads_them(monkeypatch, hosts, said):
+    monkeypatch.setattr("coord.cli.running.Child", lambda _command, variables, _stdin: variables)
+    watching = Watching(hosts=hosts, path="/", command=(), as_json=False, once=False, fail=False)
+    assert watching._start({}) == {"COORD_HOSTS": said}
 
 
 def test_a_url_for_the_servers_leaves_the_other_variables_in_force(monkeypatch):

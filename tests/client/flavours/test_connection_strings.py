@@ -147,7 +147,7 @@ def no_settings(monkeypatch):
 @pytest.mark.parametrize(("text", "meant"), READ.items())
 def test_all_read_it_alike(text, meant):
     assert [read(text) for read in READERS] == [meant] * len(READERS)
-    assert ClientConfig.of(servers.hosts_for_command(text)) == meant, "the command of `coord lock`"
+    assert ClientConfig.of(for_any_client(text)) == meant, "the command of `coord lock`"
     if "?" in text or meant.tls:
         with pytest.raises(ClientConfigError, match=r"settings behind|a setting of its own"):
             ClientConfig(text)  # as the key `hosts` of a file, beside which the settings stand
