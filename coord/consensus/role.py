@@ -4,6 +4,7 @@ A role gets the messages of its own epoch, changes the journal and adds to the e
 returning a `Change`, and `Node` then makes the next role.
 """
 
+from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import ClassVar
@@ -165,7 +166,7 @@ class NodeState:
 
 
 class Role:
-    """One role in one epoch. By default it ignores each input."""
+    """One role in one epoch. By default it knows no leader, and needs no snapshot."""
 
     name: ClassVar[RoleName]
     epoch: int
@@ -192,27 +193,27 @@ class Role:
         """Whether a live leader has committed more than this replica knows."""
         return False
 
-    def receive(self, sender: int, message: Message) -> Change | None:  # noqa: ARG002
+    @abstractmethod
+    def receive(self, sender: int, message: Message) -> Change | None:
         """Handle a message of this epoch."""
-        return None
 
+    @abstractmethod
     def tick(self) -> Change | None:
         """Handle the passing of time."""
-        return None
 
     def forgive_pause(self) -> None:
         """Note that this process was paused, so the peers' silence until now means nothing."""
 
+    @abstractmethod
     def stored(self) -> Change | None:
         """Handle a write that has become durable."""
-        return None
 
     def connected(self, peer: int, disk_id: int) -> None:
         """Handle a new connection with a peer."""
 
-    def disconnected(self, peer: int) -> Change | None:  # noqa: ARG002
+    @abstractmethod
+    def disconnected(self, peer: int) -> Change | None:
         """Handle the loss of a connection."""
-        return None
 
     def take_snapshot(self, snapshot: InstalledSnapshot) -> bool:  # noqa: ARG002
         """Install a received snapshot if it is needed; tell whether it was."""

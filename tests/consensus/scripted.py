@@ -101,6 +101,12 @@ class ScriptedNode:
             self.run()
             self.answer(answering, self.last.index)
 
+    def beat(self) -> None:
+        """Let one heartbeat interval pass, and leave the heartbeats unanswered in `sent`."""
+        self.now_ms += self.settings.heartbeat_ms
+        self.node.tick(self.now_ms)
+        self.run()
+
     def answer(self, peers: Container[int], stored: int) -> None:
         for peer, beat in self.take(m.Heartbeat):
             if peer in peers:

@@ -2,16 +2,19 @@
 
 import random
 
+import attrs
 import pytest
 
 from coord.consensus.candidate import CandidateRole
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.epochs import make_epoch
 from coord.consensus.journal import Journal
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry
 from coord.consensus.messages import Fetch, History, LogPrefix, Prepare, Promise, TimeoutNow
-from coord.consensus.role import Follow, Lead, NodeState
-from coord.consensus.settings import NodeSettings, Recovered
+from coord.consensus.role import Follow, Lead, NodeState, RoleName
+from coord.consensus.settings import Limits, NodeSettings, Recovered
+from tests.consensus.scripted import FIRST, ScriptedNode, prefix
 from tests.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, 100 + n, MemberRole.VOTER, "p:1", "c:1") for n in range(1, 6))
@@ -141,3 +144,79 @@ def test_a_single_voter_founds_nothing_once_it_has_met_an_ensemble():
     assert core.may_stand
     core.has_met_ensemble = True
     assert not core.may_stand
+
+
+def test_when_all_were_let_stand_in_vain_the_best_is_asked_again():
+    _, core = standing()
+    for _ in range(3):
+        candidate = CandidateRole(core)
+        candidate.stored()
+        candidate.receive(2, promise(2, HELD, 50))
+        candidate.receive(3, promise(3, HELD, 9))
+        candidate.receive(2, History(OWN, LogPrefix(40, 5), 50, ()))
+    assert [to for to, m in core.effects.send if m == TimeoutNow(OWN)] == [2, 2]
+
+
+def fetching(last_index):
+    """A candidate that has asked replica 2 for its history."""
+    candidate, core = standing()
+    candidate.receive(2, promise(2, HELD, last_index))
+    candidate.receive(3, promise(3, HELD, 9))
+    core.effects.send.clear()
+    return candidate, core
+
+
+def test_it_also_needs_the_voters_that_only_the_best_history_names():
+    candidate, core = fetching(11)
+    before, log = core.journal.configurations.newest, core.journal.log
+    joined = (attrs.evolve(MEMBERS[0], id=n, disk_id=100 + n) for n in (6, 7, 8))
+    changed = attrs.evolve(before, members=(*MEMBERS[:2], *joined)).after(before, 11)
+    entry = make_entry(log.last, HELD, EntryKind.CONFIGURATION, changed.encode())
+    assert candidate.receive(2, History(OWN, log.end, 11, (entry,))) is None
+    assert core.effects.send == [(n, Prepare(7, OWN, 101)) for n in (6, 7, 8)]
+    candidate.connected(7, 107)
+    assert core.effects.send[3:] == [(7, Prepare(7, OWN, 101))]
+    assert candidate.receive(6, promise(6, 0, 0)).entries == [entry]
+
+
+@pytest.mark.parametrize(("sender", "chain"), [(2, 78), (3, 77)])
+def test_a_history_counts_only_from_the_asked_voter_and_behind_the_own_log(sender, chain):
+    candidate, core = fetching(11)
+    entry = make_entry(LogPosition(10, HELD, chain), HELD, EntryKind.EMPTY, b"")
+    assert candidate.receive(sender, History(OWN, LogPrefix(10, chain), 11, (entry,))) is None
+    entry = make_entry(core.journal.log.last, HELD, EntryKind.OPERATIONS, b"right")
+    assert candidate.receive(2, History(OWN, core.journal.log.end, 11, (entry,))).entries == [entry]
+
+
+@pytest.mark.parametrize(("excess", "sent"), [(0, Fetch), (1, TimeoutNow)])
+def test_it_fetches_a_history_only_up_to_its_limit(excess, sent):
+    candidate, core = fetching(12)
+    core.settings = attrs.evolve(core.settings, limits=Limits(history=1000))
+    payload = bytes(1000 - ENTRY_OVERHEAD + excess)
+    entry = make_entry(core.journal.log.last, HELD, EntryKind.OPERATIONS, payload)
+    candidate.receive(2, History(OWN, core.journal.log.end, 12, (entry,)))
+    assert [(to, type(m)) for to, m in core.effects.send] == [(2, sent)]
+
+
+def test_after_its_own_pause_a_candidate_gives_the_voters_two_heartbeats():
+    one = ScriptedNode()
+    one.stand()
+    one.now_ms += 10_000
+    one.wait(200)
+    assert one.node.role is RoleName.CANDIDATE
+    one.wait(10)
+    assert one.node.role is RoleName.FOLLOWER
+
+
+def test_it_neither_asks_nor_leads_before_its_own_promise_is_durable():
+    one = ScriptedNode()
+    one.disk_works = False
+    one.stand()
+    one.node.connected(2, 2)
+    one.wait(300)
+    for peer in one.peers:
+        one.hear(peer, Promise(one.node.epoch, 0, peer, FIRST, 1, (prefix(one.first),), 0))
+    assert (one.take(Prepare), one.node.role) == ([], RoleName.CANDIDATE)
+    one.disk_works = True
+    one.run()
+    assert one.node.role is RoleName.LEADER

@@ -7,7 +7,7 @@ from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.fast_forced import Word, promised_words
-from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX
+from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 LATER = make_epoch(5, 3)
@@ -161,3 +161,41 @@ def test_a_read_that_waits_for_a_window_fails_with_the_leader(is_deposed):
     else:
         one.wait(1200)
     assert one.failed == [1]
+
+
+@pytest.mark.parametrize("trimmed", [0, 1])
+def test_a_voter_that_has_trimmed_the_entries_asked_for_gives_no_final_word(trimmed):
+    one = voter()
+    entries = entries_after(one.first, FIRST, b"2", b"3")
+    one.node.snapshot_received(
+        InstalledSnapshot(3, FIRST, entries[1].chain, "tree", one.configuration)
+    )
+    one.hear(2, m.CloseWindow(FIRST, 1, prefix(entries[1 - trimmed])))
+    assert len(one.take(m.FinalWord)) == 1 - trimmed
+
+
+def test_only_the_leader_closes_a_window():
+    one = voter()
+    one.hear(3, m.CloseWindow(FIRST, 1, prefix(one.last)))
+    assert (one.node.window, one.take(m.FinalWord)) == (1, [])
+
+
+def test_undecided_votes_are_limited_in_number():
+    one = voter()
+    for number in range(VOTES_MAX + 1):
+        one.hear(3, m.Offer(FIRST, 1, b"%d" % number))
+    assert len(one.node.newest_votes(2 * VOTES_MAX)) == VOTES_MAX
+
+
+def test_a_leader_with_too_few_final_words_asks_again_and_resigns_after_an_election_timeout():
+    one = leader()
+    one.node.offer(b"own")
+    one.node.want_log()
+    one.run()
+    one.hear(2, m.FinalWord(one.node.epoch, 1, 2, entries_after(one.last, FIRST, b"x"), True))
+    one.sent.clear()
+    one.wait(1000, one.peers)
+    assert [peer for peer, _ in one.take(m.CloseWindow)] == [3] * 10
+    assert not one.take(m.TimeoutNow)
+    one.wait(10, one.peers)
+    assert one.take(m.TimeoutNow)

@@ -1,11 +1,13 @@
 """A follower and its node, one input at a time."""
 
+import attrs
 import pytest
 
 from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import epoch_above, make_epoch
-from coord.consensus.log import DiskProgress
+from coord.consensus.log import DiskProgress, EntryKind, make_entry, position_after
+from coord.consensus.node import NotLeading
 from coord.consensus.role import RoleName
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
@@ -115,3 +117,55 @@ def test_lost_entries_are_sent_only_within_the_ensemble(ensemble):
     one = ScriptedNode()
     one.hear(3, m.Lost(ensemble, m.LogPrefix(0, 0), prefix(one.first)))
     assert bool(one.take(m.FoundEntries)) == (ensemble == ENSEMBLE)
+
+
+def test_a_follower_does_nothing_that_only_a_leader_can():
+    one = ScriptedNode()
+    one.heartbeat()
+    one.node.barrier(1)
+    one.run()
+    assert (one.failed, one.confirmed) == ([1], [])
+    for method in one.node.why_not, one.node.change:
+        with pytest.raises(NotLeading):
+            method(one.configuration)
+
+
+@pytest.mark.parametrize(
+    ("sender", "ensemble", "epoch"),
+    [(3, ENSEMBLE, LATER), (3, 0, LATER), (2, ENSEMBLE, FIRST), (3, ENSEMBLE + 1, FIRST)],
+)
+def test_an_epoch_is_promised_only_to_its_owner_in_this_ensemble(sender, ensemble, epoch):
+    one = ScriptedNode()
+    one.hear(sender, m.Prepare(ensemble, LATER, sender))
+    assert (one.node.epoch, len(one.take(m.Promise))) == (epoch, epoch == LATER)
+
+
+@pytest.mark.parametrize(("disk_id", "is_heard"), [(3, False), (33, True)])
+def test_a_candidate_is_ignored_whose_disk_was_replaced(disk_id, is_heard):
+    one = ScriptedNode()
+    *kept, third = one.configuration.members
+    changed = attrs.evolve(one.configuration, members=(*kept, attrs.evolve(third, disk_id=33)))
+    payload = changed.after(one.configuration, 2).encode()
+    entry = make_entry(position_after(one.first), FIRST, EntryKind.CONFIGURATION, payload)
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, (entry,)))
+    one.hear(3, m.PreVote(ENSEMBLE, disk_id, 1, False, 0))
+    one.hear(3, m.Prepare(ENSEMBLE, LATER, disk_id))
+    assert len(one.take(m.PreVoteReply)) == len(one.take(m.Promise)) == is_heard
+
+
+def test_only_the_owner_of_the_epoch_appends_and_commits():
+    one = ScriptedNode()
+    proposal = m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2"))
+    for message, before, after in (proposal, (1, 1), (2, 1)), (m.Commit(FIRST, 2), (2, 1), (2, 2)):
+        for sender, reached in (3, before), (2, after):
+            one.hear(sender, message)
+            assert (one.node.last_index, one.node.commit_index) == reached
+
+
+def test_a_follower_that_loses_the_leaders_connection_holds_a_pre_vote_within_20_ms():
+    one = ScriptedNode()
+    one.heartbeat()
+    for peer, leader in (3, 2), (2, None):
+        one.node.disconnected(peer)
+        one.wait(20)
+        assert (one.node.leader, bool(one.take(m.PreVote))) == (leader, leader is None)

@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.configuration_log import ConfigurationLog
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.invariants import BrokenInvariant
 from coord.consensus.journal import Journal
@@ -345,3 +346,11 @@ def test_a_damaged_log_remembers_what_it_had_until_it_adopts_another_history(ben
     assert journal.collect().hard == attrs.evolve(before, promised=2 << 16)
     journal.adopt(2 << 16, (), 1)
     assert journal.owed is None
+
+
+def test_a_configuration_brings_its_predecessor_along():
+    newest = attrs.evolve(CONFIGURATION, members=MEMBERS[:2]).after(CONFIGURATION, 5)
+    known = ConfigurationLog([newest], commit_index=4)
+    assert [known.has_named(replica) for replica in (2, 3, 4)] == [True, True, False]
+    known.truncate(after=4, commit_index=4)
+    assert known.in_force == (CONFIGURATION,)

@@ -4,10 +4,11 @@ import attrs
 import pytest
 
 from coord.consensus import messages as m
-from coord.consensus.leader import BEHIND_MAX
+from coord.consensus.effects import InstalledSnapshot
+from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.replication import Progress
 from coord.consensus.settings import Limits
-from tests.consensus.scripted import ScriptedNode
+from tests.consensus.scripted import FIRST, ScriptedNode, prefix
 
 
 def propose(one: ScriptedNode, size: int = 0) -> int:
@@ -105,9 +106,7 @@ def test_during_a_change_the_leader_serves_only_with_both_replication_quorums(an
     before = one.last.index
     one.node.change(attrs.evolve(one.configuration, quorums="simple L=1 R=3"))
     for _ in range(15):
-        one.now_ms += 100
-        one.node.tick(one.now_ms)
-        one.run()
+        one.beat()
         one.answer(answering, before)
     assert one.node.established == (3 in answering)
 
@@ -128,3 +127,83 @@ def test_a_late_report_takes_nothing_back():
     one.acknowledge(2, index)
     one.acknowledge(2, index - 1)
     assert one.node.peers[0].stored == index
+
+
+def test_a_change_is_refused_while_another_one_is_uncommitted():
+    one = ScriptedNode().lead()
+    one.node.change(attrs.evolve(one.configuration, settings=b"first"))
+    with pytest.raises(ChangeRefusedError, match="another change is under way"):
+        one.node.change(attrs.evolve(one.configuration, settings=b"second"))
+
+
+def test_a_replica_that_is_no_member_is_not_heard():
+    one = ScriptedNode().lead()
+    index = propose(one)
+    one.acknowledge(9, index)
+    assert (one.node.commit_index, [each.peer for each in one.node.peers]) == (index - 1, [2, 3])
+
+
+@pytest.mark.parametrize("kind", [m.Ack, m.HeartbeatReply, m.Promise])
+def test_a_late_message_of_a_lost_disk_changes_nothing(kind):
+    one = ScriptedNode().lead()
+    index, epoch = propose(one), one.node.epoch
+    one.node.connected(2, disk_id=99)
+    before = one.node.peers
+    fields = {
+        m.Ack: (2, index, index),
+        m.HeartbeatReply: (99, one.now_ms, 2, index, index),
+        m.Promise: (99, 2, FIRST, 1, (prefix(one.first),), 0),
+    }
+    one.hear(2, kind(epoch, *fields[kind]))
+    assert (one.node.peers, one.node.commit_index) == (before, index - 1)
+
+
+def test_a_leader_discards_a_snapshot():
+    one = ScriptedNode().lead()
+    one.node.snapshot_received(InstalledSnapshot(9, FIRST, 5, "tree", one.configuration))
+    one.run()
+    assert (one.discarded, one.node.base_index) == (["tree"], 0)
+
+
+@pytest.mark.parametrize("was_serving", [True, False])
+def test_after_its_own_pause_a_leader_that_served_serves_for_an_election_timeout(was_serving):
+    one = ScriptedNode().lead()
+    one.wait(0 if was_serving else 1200)
+    one.now_ms += 10_000
+    one.wait(1000)
+    assert one.node.established == was_serving
+    one.wait(10)
+    assert not one.node.established
+
+
+def test_a_read_is_not_confirmed_by_the_answer_to_an_earlier_heartbeat():
+    one = ScriptedNode().lead()
+    one.beat()
+    (_, earlier), _ = one.take(m.Heartbeat)
+    one.node.barrier(1)
+    one.run()
+    one.hear(2, m.HeartbeatReply(earlier.epoch, earlier.round, earlier.sent_ms, 2, 2, 2))
+    assert one.confirmed == []
+    one.answer([2], stored=2)
+    assert one.confirmed == [(1, 2)]
+
+
+@pytest.mark.parametrize(("gathered", "resent"), [(2, [3]), (3, [])])
+def test_entries_are_sent_again_that_a_member_lacks_at_the_next_heartbeat(gathered, resent):
+    one = ScriptedNode().lead()
+    propose(one)
+    one.sent.clear()
+    one.beat()
+    one.answer([2], stored=gathered)
+    assert [entry.index for _, sent in one.take(m.Propose) for entry in sent.entries] == resent
+
+
+def test_an_heir_that_is_behind_is_asked_only_after_an_election_timeout():
+    one = ScriptedNode().lead()
+    propose(one)
+    one.node.resign(heir=3)
+    for _ in range(10):
+        assert not one.take(m.TimeoutNow)
+        one.beat()
+        one.answer(one.peers, stored=2)
+    assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]

@@ -5,10 +5,11 @@ import random
 import pytest
 
 from coord.consensus.log import position_after
-from coord.consensus.messages import FoundEntries, LogPrefix
+from coord.consensus.messages import FoundEntries, LogPrefix, Lost
 from coord.consensus.repair import LogRepair
 from coord.consensus.role import NodeState
 from coord.consensus.settings import NodeSettings
+from tests.consensus.scripted import prefix
 from tests.consensus.test_journal import CONFIGURATION, Bench, chained
 from tests.simulation.ensemble import SimulatedEnsemble
 
@@ -114,3 +115,23 @@ def test_a_configuration_among_what_was_lost_is_known_when_it_can_be_read_again(
     journal = bench.recovered()
     assert journal.owed is None
     assert journal.configurations.newest is not None
+
+
+def test_lost_entries_come_in_pieces_and_those_of_another_history_are_dropped():
+    bench = Bench()
+    entries = bench.lead(1 << 16, 5)
+    bench.store()
+    del bench.disk.entries[-2:]
+    journal, kept, end = bench.recovered(), prefix(entries[2]), prefix(entries[4])
+    settings = NodeSettings(id=1, disk_id=101, members=CONFIGURATION.members, quorums="majority")
+    state = NodeState(settings, journal, random.Random(1).randint, 0)
+    repair = LogRepair(state)
+    repair.tick()
+    repair.receive(2, FoundEntries(kept, tuple(chained(journal.log.last, 2 << 16, 2))))
+    state.now_ms = repair.deadline_ms
+    repair.tick()
+    repair.receive(3, FoundEntries(kept, (entries[3],)))
+    asked = [(2, kept), (3, kept), (2, kept), (3, kept), (3, prefix(entries[3]))]
+    assert state.effects.send == [(peer, Lost(7, before, end)) for peer, before in asked]
+    repair.receive(3, FoundEntries(prefix(entries[3]), (entries[4],)))
+    assert (journal.owed, journal.log.end) == (None, end)

@@ -102,3 +102,10 @@ def test_a_change_of_the_ensemble_and_a_path_that_is_no_text_are_told(served, cl
         served.clients.change_answered(request, reply.error, reply.body)
     told = [(entry["operation"], entry["result"] == "OK") for entry in entries]
     assert told == [("delete", False), ("reconfig", False)]
+
+
+def test_an_entry_holds_1000_characters_of_a_path_and_20_entries_of_an_acl(served, client, entries):
+    acl = tuple(Acl(31, Id("digest", f"user{number}:hash")) for number in range(21))
+    client.send(OpCode.CREATE, r.CreateRequest("/" + "x" * 1000, b"", acl, 0))
+    served.commit()
+    assert [(len(entry["path"]), len(entry["acl"])) for entry in entries] == [(1000, 20)]

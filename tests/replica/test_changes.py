@@ -5,8 +5,10 @@ import pytest
 
 from coord import jute
 from coord.consensus.configuration import MemberRole
+from coord.consensus.leader import BEHIND_MAX
 from coord.replica.changes import Changes, news_in
 from coord.replica.connections import InFlightRequest
+from coord.replica.driver import ReplicaSettings
 from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddresses
 from coord.replica.pending_changes import PendingChanges
 from coord.state.genesis import FORMAT_LEVEL
@@ -14,6 +16,7 @@ from coord.state.permissions import digest_id
 from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
+from tests.consensus.scripted import ScriptedNode
 from tests.operations.server import grant
 from tests.replica.ensemble import ServedEnsemble
 
@@ -437,3 +440,39 @@ def test_the_leader_records_a_new_address_once(ensemble):
     ensemble.run(500)
     assert ensemble.node(moved).configuration.member(moved).client_address == "new:1"
     assert changes._placed == {}
+
+
+def test_a_leader_that_is_asked_to_hand_over_to_itself_just_stays(ensemble):
+    leader = ensemble[ensemble.leader].node
+    epoch, client = leader.epoch, superuser(ensemble, ensemble.leader)
+    assert alter(ensemble, client, f"leader={ensemble.leader}").refusal == ""
+    assert (leader.epoch, leader.can_propose) == (epoch, True)
+
+
+def test_an_answered_change_waits_until_its_configuration_is_applied(client):
+    changes, request = PendingChanges(), InFlightRequest(client.connection, 1, OpCode.ALTER, 0, 0)
+    changes.add(request, b"")
+    reply = ChangeReply(changes.take()[0].token, 5, 0, b"")
+    changes.replied(reply)
+    assert [changes.passed(index) for index in (4, 5, 6)] == [[], [(request, reply)], []]
+
+
+def test_the_reply_to_a_reconfig_is_not_kept_for_a_client_that_has_left(served, client):
+    request = InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0)
+    served.clients.closed(client.connection)
+    served.clients.change_answered(request, 0, b"")
+    assert served.clients.pending_changes.due(10_000) == []
+
+
+def test_a_member_has_caught_up_while_it_answers_and_lacks_at_most_1000_entries():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    contact_ms = one.node.peers[0].contact_ms
+    for _ in range(BEHIND_MAX + 1):
+        changes._note_disks(contact_ms + 1000)
+        assert changes._disks() == {2: 2, 3: 3}
+        one.node.propose(b"")
+    one.acknowledge(2, one.last.index)
+    assert changes._disks() == {2: 2}
+    changes._note_disks(contact_ms + 1001)
+    assert changes._disks() == {}

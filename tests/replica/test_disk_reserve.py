@@ -170,3 +170,14 @@ def test_the_smaller_volume_bounds_the_pending_writes():
         reserve.looked(Space(data_bytes, data_bytes, 0, 0))
         reserve.looked_at_log(Space(log_bytes, log_bytes, 0, 0))
         assert reserve.under_way_bytes_max == MIB
+
+
+def test_either_volume_or_the_leader_alone_is_enough_to_refuse():
+    room = DiskReserve()
+    room.looked_at_log(space(0.1))
+    room.looked(space(9))
+    room.told(is_ensemble_short=False)
+    assert (room.is_short, room.is_refused, room.is_filling) == (True, True, True)
+    room.told(is_ensemble_short=True)
+    room.looked_at_log(space(9))
+    assert (room.is_short, room.is_refused, room.is_filling) == (False, True, False)

@@ -180,3 +180,12 @@ def test_a_reload_keeps_the_newest_snapshot_of_its_log_until_that_is_flushed():
     reload.end()
     reload.snapshot_received(snapshot_at(7))
     assert (replica.passed_on[-1], replica.abstains) == (snapshot_at(7), False)
+
+
+def test_a_replica_is_wrong_from_the_entry_where_it_first_differed_until_it_is_forgotten():
+    check = compared({3: 5}, {2: 5})
+    check.compared(2, 9, agrees=False)
+    assert (check.judge({2, 3}, 0), check.wrong) == (0, {2: 5})
+    check.forget(2)
+    assert check.wrong == {}
+    assert (check.judge({2, 3}, 0), check.wrong) == (0, {})

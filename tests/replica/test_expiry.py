@@ -346,3 +346,13 @@ def test_an_early_report_gives_a_home_to_the_session_that_it_was_early_for():
     expiry.attached(7, TIMEOUT_MS, 1, 20)
     expiry.caught_up(HOME, 50_000, [7], 1, 20)
     assert first_overdue_ms(expiry, 9000) == first_overdue_ms(expiry_with_home(), 9000)
+
+
+def test_a_pause_of_a_home_begins_beyond_one_lease():
+    for away_ms, overdue_ms in (LEASE_MS, 4000), (LEASE_MS + 100, 5100):
+        expiry = expiry_with_home()
+        for now_ms in range(away_ms, 10_000, 100):
+            expiry.reported(HOME, 50_000 + now_ms, [], now_ms + 1)
+            if list(expiry.overdue(now_ms + 1)):
+                break
+        assert now_ms == overdue_ms

@@ -4,7 +4,11 @@ import random
 
 import pytest
 
+from coord.replica.fan_out import WATCHERS_MIN, FanOut
+from coord.state.permissions import OPEN_ACL
+from coord.state.watches import WatcherGroup
 from coord.wire import requests as r
+from coord.wire.frames import encode_notification
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.records import Acl, Id
 from tests.ensemble import frames
@@ -120,3 +124,12 @@ def received(seed: int, few_watchers: int) -> list[list[bytes]]:
 @pytest.mark.parametrize("seed", range(6))
 def test_feeds_change_nothing_of_what_a_client_gets(seed):
     assert received(seed, few_watchers=seed % 3) == received(seed, few_watchers=100)
+
+
+def test_the_events_of_a_small_group_count_as_those_of_32_watchers(client):
+    fan_out, group = FanOut(), WatcherGroup()
+    group.watchers, group.is_large = [client.connection], True
+    fan_out.gathered_bytes_max = WATCHERS_MIN * len(encode_notification(1, b"/a", 1))
+    for is_behind in False, True:
+        fan_out.tell([group], 1, b"/a", 1, OPEN_ACL)
+        assert fan_out.is_behind == is_behind

@@ -135,3 +135,20 @@ def test_a_follower_of_the_first_release_is_told_by_the_leader_when_it_is_enough
     began_ms = ensemble.now_ms
     ensemble.until(lambda: bool(client.xids()))
     assert round((ensemble.now_ms - began_ms) / WAY_MS) == 4
+
+
+def test_one_entry_at_a_time_is_timed_from_its_flush_to_its_own_commit():
+    distance = write_path.PeerLatency()
+    for index in range(10, 1000, 10):
+        distance.stored(index, 100 * index)
+        distance.committed(index - 1, 100 * index + 1, 100)
+        distance.stored(index + 1, 100 * index + 19)
+        distance.committed(index + 1, 100 * index + 20, 100)
+    assert distance.is_far
+
+
+def test_plenty_of_writes_wait_for_no_others():
+    batching = GroupCommit()
+    batching.answered(1000, 0, 0)
+    assert not batching.suffices(write_path.PLENTY - 1, 0)
+    assert batching.suffices(write_path.PLENTY, 0)

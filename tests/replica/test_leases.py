@@ -129,3 +129,27 @@ def test_only_recent_digests_are_kept_and_nothing_of_a_replaced_state(follower):
     sessions.installed(3 * DIGESTS_KEPT)
     assert (sessions._digests, sessions._reaper._ages) == ({}, None)
     assert sessions.take_report(follower.machine, 0, 0).index == 3 * DIGESTS_KEPT
+
+
+def test_a_leader_stops_watching_an_overdue_session_that_its_state_lacks(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    expiry, number = leader.sessions._leadership.expiry, leader.origin.next_number
+    expiry.attached(99, 100, leader.now_ms - 10_000)
+    leader.sessions.tick(leader.machine, leader.now_ms)
+    assert (99 in expiry, leader.origin.next_number) == (False, number)
+
+
+@pytest.mark.parametrize("told_ms", [5_000_000, 0])
+def test_a_follower_goes_by_the_leaders_time_or_by_its_own_if_it_is_told_none(follower, told_ms):
+    now_ms, own_ms = follower.now_ms, follower._driver.wall_ms()
+    follower.sessions.echoed(Echo(now_ms, 0, is_short=False, time_ms=told_ms), now_ms)
+    assert follower.sessions.leaders_time_ms(now_ms + 7) == (told_ms or own_ms) + 7
+
+
+def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
+    barriers, lease = ReadBarriers(1), ReplicaLease(1000)
+    barriers.add_ping(InFlightRequest(client.connection, -2, 11, 500, 0))
+    for sent_ms, now_ms, waiting in (500, 600, 0), (501, 1502, 0), (501, 1501, 1):
+        lease.echo(sent_ms)
+        barriers.tick(lease, now_ms)
+        assert len(barriers.waiting) == waiting

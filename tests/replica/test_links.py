@@ -10,8 +10,10 @@ from coord import jute
 from coord.consensus.configuration import ensemble_number
 from coord.consensus.effects import Effects
 from coord.consensus.log import DiskProgress
-from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
+from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Offer, Prepare, Promise
 from coord.replica.links import (
+    BUSY_BYTES,
+    OFFERED_BYTES_MAX,
     REFUSAL_MS,
     ForeignEnsembleError,
     Link,
@@ -380,3 +382,16 @@ def test_an_empty_replica_says_that_it_waits_for_the_ensemble_of_a_peer():
     met = Meeting(ensemble=0, is_untried=True)
     assert met.accept(hello(2, 1)).belongs
     assert "waits for a leader of that one" in met.lines[0]
+
+
+def test_a_link_is_busy_just_beyond_its_backlog_and_gets_no_offer_beyond_a_longer_one():
+    links, transport, effects = Meeting().links, FakeTransport(), Effects()
+    links.ready[2] = Link(transport, 2)
+    offer, ack = Offer(0x701, 1, b""), Ack(0x701, 1001, 1, 1)
+    effects.send = [(2, offer), (2, ack)]
+    for excess in 0, 1:
+        transport.unsent_bytes = BUSY_BYTES + excess
+        assert links.is_busy(2) == excess
+        transport.unsent_bytes = OFFERED_BYTES_MAX + excess
+        links.send_all(effects)
+    assert transport.sent == [offer, ack, ack]

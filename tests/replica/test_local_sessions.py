@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from coord.replica.local_sessions import KEEP, UPGRADE, LocalSessions
+from coord.replica.memory import BACKLOG_BYTES
 from coord.replica.origin import Origin
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
@@ -239,3 +240,13 @@ def test_a_new_one_never_gets_the_id_of_a_session_that_lives(local):
     local.commit()
     local.clients.admission.local._numbered = 0  # as after 2**32 sessions
     assert greeted(local.client()) not in taken
+
+
+def test_none_begins_while_the_pending_writes_are_far_over_their_limit(local):
+    client = local.client()
+    local.clients.origin.pending_bytes = BACKLOG_BYTES + 1
+    client.connect()
+    assert not client.received_frames()
+    local.clients.origin.pending_bytes -= 1
+    local.pass_time(10)
+    assert client.welcome().session_id

@@ -1,10 +1,14 @@
 """A connection's own accounts: what it holds, and for how long its client has been slow."""
 
+from collections import deque
+from types import SimpleNamespace
+
 import pytest
 
-from coord.replica import outbox
+from coord.replica import connections, outbox
 from coord.replica.connections import Connection, InFlightRequest
 from coord.replica.outbox import FINISH_MS, NOWHERE, SlicedReplies
+from coord.state.permissions import OPEN_ACL
 from coord.wire.opcodes import OpCode
 
 TIMEOUT_MS = 3000
@@ -110,3 +114,59 @@ def test_a_long_reply_waits_for_the_one_before_it(connection):
         assert connection.take_output() == []
         sliced.make_slice()
     assert (connection.take_output(), connection.sent_count) == ([b"first", bytes(1000)], 2)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda connection: connection.write(b"reply"),
+        lambda connection: connection.answer_ping(-2, 9),
+        lambda connection: connection.deliver(1, b"/missed", 9),
+    ],
+    ids=["a reply", "a ping", "an event of setWatches"],
+)
+def test_nothing_overtakes_the_events_that_wait_in_a_feed(connection, write):
+    feed = outbox.EventFeed()
+    connection.follow(feed)
+    feed.events.append(outbox.WatchEvent(1, b"event", OPEN_ACL))
+    write(connection)
+    first, _second = connection.take_output()
+    assert first == b"event"
+
+
+def test_a_transport_is_queued_once_for_each_flush_and_not_after_its_close():
+    transport = SimpleNamespace(woken=deque())
+    connection = Connection(transport, "10.0.0.1:999", (), 0)
+    for count in 1, 2:
+        connection.write(b"one")
+        connection.write(b"two")
+        assert [*transport.woken] == [transport] * count
+        connection.take_output()
+    connection.let_go()
+    connection.abort()
+    assert len(transport.woken) == 2
+
+
+@pytest.mark.parametrize(
+    ("grow", "limit"),
+    [
+        (lambda it, count: [it.add_read(b"") for _ in range(count)], connections.QUEUE_LENGTH_MAX),
+        (lambda it, size: it.add_read(bytes(size)), connections.QUEUE_BYTES_MAX),
+        (lambda it, size: it.write(bytes(size)), connections.OUTBOX_STOP_BYTES),
+    ],
+    ids=["requests", "their bytes", "unsent bytes"],
+)
+def test_a_connection_is_over_its_budget_just_beyond_each_limit(connection, grow, limit):
+    grow(connection, limit)
+    assert not connection.over_budget
+    grow(connection, 1)
+    assert connection.over_budget
+
+
+def test_requests_that_are_parked_and_taken_again_leave_no_bytes_in_the_count(connection):
+    for frame in b"first", b"second":
+        connection.add_read(frame)
+    assert connection.park_reads()
+    connection.park(b"third")
+    assert [connection.unpark() for _ in range(3)] == [b"first", b"second", b"third"]
+    assert connection.queue_bytes == 0

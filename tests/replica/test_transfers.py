@@ -350,3 +350,26 @@ def test_a_tree_that_is_unreadable_from_its_first_chunk_is_not_offered(transfers
     stock.export = lambda _least_index: view
     transfers.send(PEER, 1)
     assert (ended, transfers.lowest_index) == (["closed", PEER], None)
+
+
+def test_each_answer_restarts_the_wait_for_a_receiver_also_after_the_last_chunk(transfers, stock):
+    stock.export = lambda _least_index: tree(100, [b"1", b"2"])
+    transfers.send(PEER, 1)
+    transfers.tick(0)
+    tell(transfers, PEER, SnapshotAnswer(1, 0))
+    for now_ms in 1, 1 + module.STANDSTILL_MS_MAX:
+        transfers.tick(now_ms)
+        assert transfers.lowest_index == 100
+    transfers.tick(2 + module.STANDSTILL_MS_MAX)
+    assert transfers.lowest_index is None
+
+
+def test_four_chunks_are_in_flight_and_an_answer_to_another_transfer_frees_none(leader, stock):
+    sent = []
+    links = SimpleNamespace(send=lambda _peer, frame: sent.append(decode(frame)))
+    stock.export = lambda _least_index: tree(100, [b"x"] * 9)
+    transfers = Transfers(leader, links, stock, leader.snapshot_received)
+    transfers.send(PEER, 1)
+    for answer, count in (SnapshotAnswer(2, 1), 4), (SnapshotAnswer(1, 1), 6):
+        tell(transfers, PEER, answer)
+        assert [chunk.number for chunk in sent[1:]] == [*range(count)]
