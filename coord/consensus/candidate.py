@@ -259,9 +259,7 @@ class CandidateRole(Role):
         self._voters = tuple({*self._voters, *membership.other_voters})
 
     def _fetch(self) -> None:
-        marks = self._node.journal.marks()
-        if self._history is not None:
-            marks = (self._history.tip,)
+        marks = self._node.journal.marks() if self._history is None else (self._history.tip,)
         self._node.send(self._source, Fetch(self.epoch, marks))
 
     def _take_history(self, sender: int, message: History) -> Change | None:

@@ -11,8 +11,7 @@ After each batch of input the driver calls `take_effects()` until it returns `NO
 6. Serves each `confirmed` read barrier once it has applied up to its index. For a `failed` barrier
    it asks again, perhaps another leader.
 
-Messages may be lost, repeated and reordered. Several sends of one batch may share one message
-object, so that the driver encodes it only once.
+Several sends of one batch may share one message object, so that the driver encodes it only once.
 """
 
 from collections.abc import Sequence
@@ -71,7 +70,6 @@ class Effects:
     def __init__(self) -> None:
         self.persist: tuple[Persist, ...] = ()
         self.send: list[tuple[int, Message]] = []
-        """(peer, message)."""
         self.send_when_stored: Sequence[tuple[int, int, Message]] = ()
         """(number of a Persist, peer, message)."""
         self.install: InstalledSnapshot | None = None

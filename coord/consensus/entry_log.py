@@ -28,7 +28,7 @@ class EntryLog:
         self._new_base: LogPosition | None = None
         """The position of a snapshot that is not durable yet."""
         self.durable_index = self._written_index = last_index
-        """Entries up to the first are durable; those up to the second are in some Persist."""
+        """How far the entries are durable, and how far they are in some Persist."""
         self.unstored_bytes = self._unwritten_bytes = 0
         """The size of the entries above these two, including entries that were truncated since."""
         self.truncate_after: int | None = None

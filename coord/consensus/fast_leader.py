@@ -33,11 +33,9 @@ class WindowKeeper:
         self._number = 0
         self._opened: OpenWindow | None = None
         self._closing: CloseWindow | None = None
-        self._closing_ms = node.now_ms
         self._words: dict[Disk, Word] = {}
         self._is_log_wanted = False
-        self._sent_ms = node.now_ms
-        self._open_ms = node.now_ms
+        self._closing_ms = self._sent_ms = self._open_ms = node.now_ms
         self._pause_ms = node.settings.heartbeat_ms
         self._stuck_index = 0
         """The end of the log while undecided votes follow it, since `_stuck_ms`."""

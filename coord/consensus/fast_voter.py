@@ -1,7 +1,4 @@
-"""Fast path: a voter votes for offers, and appends what the votes of all voters decide.
-
-The rules are in `fast_path`.
-"""
+"""Fast path: a voter votes for offers, and appends what the votes decide (see `fast_path`)."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -18,7 +15,6 @@ from coord.consensus.settings import IDLE_HEARTBEATS
 
 VOTES_BYTES_MAX: Final = 1 << 20
 """Limit on the payloads of a replica's votes, which travel in promises and final words."""
-
 VOTES_MAX: Final = 64
 """Limit on a replica's undecided votes: enough for a few round trips."""
 SILENCE: Final = IDLE_HEARTBEATS + 1
@@ -39,7 +35,7 @@ class Voting:
         self._open_ms = node.now_ms
         """When the last OpenWindow arrived."""
         self._end = 0
-        """The end of the log after joining or deciding; any other came from the leader (W4)."""
+        """The log's end at the last join or decision. Only the leader moves it otherwise (W4)."""
         self._sent_index = 0
         self._unstored: deque[tuple[int, Vote]] = deque()
         """Own votes that are not durable yet, each with the number of its Persist."""
@@ -138,10 +134,8 @@ class Voting:
     def may_vote(self) -> bool:
         """Whether this replica would vote for an offer now."""
         votes = self._votes.entries
-        has_room = len(votes) < VOTES_MAX and (
-            sum([len(entry.payload) for entry in votes]) < VOTES_BYTES_MAX
-        )
-        return has_room and self.is_in_window
+        has_room = sum([len(entry.payload) for entry in votes]) < VOTES_BYTES_MAX
+        return has_room and len(votes) < VOTES_MAX and self.is_in_window
 
     def flush(self) -> None:
         """Send the new votes to all voters once they are durable (W2)."""

@@ -85,13 +85,12 @@ class LeaderRole(Role):
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._round = 0  # the number of the last heartbeat
-        # When the last periodic heartbeat left; until when answers may be late as it was idle.
         self._beat_ms = self._idle_ms = node.now_ms
+        """When the last periodic heartbeat left, and until when its interval may be stretched."""
         self._barriers: deque[tuple[int, int, int]] = deque()
         """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
-        self._announced = 0
-        """The highest index that the leader has announced as stored on its own disk (L6)."""
-        self._announced_until = 0
+        self._announced = self._announced_until = 0
+        """The highest index that the leader has announced as stored (L6); see `announce_stored`."""
         self._renewal: PreVoteRound | None = None
         """The pre-vote for a higher epoch (L5)."""
         self._heir = 0
@@ -383,7 +382,10 @@ class LeaderRole(Role):
         if not self.is_resigning and self._disk_hangs():
             self.resign()  # L8
         if not self.is_resigning and any(p.is_fenced for p in self.progress.values()):
-            self._renew()
+            for progress in self.progress.values():
+                progress.is_fenced = False
+            self._renewal = PreVoteRound(node, succeeds=self.epoch)  # L5
+            self._renewal.send()
         self._beat()
         is_won = self._renewal is not None and self._renewal.is_won
         return Stand() if is_won else None  # a single voter wins at once
@@ -460,12 +462,6 @@ class LeaderRole(Role):
         is_full = self._log.unstored_bytes >= node.settings.limits.uncommitted
         able = {disk for disk in self._in_contact() if self._stored.get(disk, -1) >= committed}
         return is_late and is_full and checks.promise_suffices(node.membership, able)
-
-    def _renew(self) -> None:
-        for progress in self.progress.values():
-            progress.is_fenced = False
-        self._renewal = PreVoteRound(self._node, succeeds=self.epoch)
-        self._renewal.send()
 
     def _beat(self) -> None:
         """Send the periodic heartbeat. Heartbeats that confirm reads do not postpone it."""

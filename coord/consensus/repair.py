@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.consensus.history import PartialHistory
-from coord.consensus.log import LogEntry
+from coord.consensus.log import LogEntry, LogPosition
 from coord.consensus.messages import FoundEntries, LogPrefix, Lost
 from coord.consensus.role import NodeState
 
@@ -58,7 +58,7 @@ class LogRepair:
         if self._history is None or self._start != end:
             self._history, self._start = PartialHistory(end), end
         for peer in node.membership.others:
-            self._ask(peer, self._history)
+            self._ask(peer, self._history, owed)
 
     def receive(self, sender: int, message: Lost | FoundEntries) -> None:
         """Handle a message of any epoch: chains identify entries for ever."""
@@ -71,8 +71,7 @@ class LogRepair:
         """Send the entries that a peer has lost, if this log or its votes hold both ends."""
         node, journal = self._node, self._node.journal
         before, until = message.before, message.until
-        is_order = before.index < until.index
-        if not is_order or not node.membership.knows(message.ensemble):
+        if before.index >= until.index or not node.membership.knows(message.ensemble):
             return
         is_ours = journal.log.holds(until) or any(e.chain == until.chain for e in journal.voted)
         if not is_ours or not journal.log.holds(before):
@@ -96,10 +95,8 @@ class LogRepair:
         elif history.tip.index >= owed.index:
             self._history = None
         elif history.tip.index > reached:
-            self._ask(sender, history)
+            self._ask(sender, history, owed)
 
-    def _ask(self, peer: int, history: PartialHistory) -> None:
-        node, owed = self._node, self._node.journal.owed
-        if owed is not None:
-            until = LogPrefix(owed.index, owed.chain)
-            node.send(peer, Lost(node.membership.ensemble, history.tip, until))
+    def _ask(self, peer: int, history: PartialHistory, owed: LogPosition) -> None:
+        until = LogPrefix(owed.index, owed.chain)
+        self._node.send(peer, Lost(self._node.membership.ensemble, history.tip, until))

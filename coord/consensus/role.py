@@ -125,9 +125,8 @@ class NodeState:
         """Whether any peer since the start had the data of an ensemble."""
         self.handed_over = 0
         self.asked_to_stand: dict[int, int] = {}
-        """The peers that this replica asked to stand, each with this replica's current epoch then.
-        A peer that has not led since may be unable to: perhaps only an uncommitted change names
-        it."""
+        """By peer: this replica's current epoch when it asked that peer to stand. A peer that has
+        not led since may be unable to, for example if only an uncommitted change names it."""
         known = journal.configurations
         self._membership = Membership(known.in_force, settings, known.leaving)
 

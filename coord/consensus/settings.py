@@ -43,10 +43,8 @@ class NodeSettings:
     disk_id: int = attrs.field(validator=gt(0))
     """Random, and durable before the first message is sent."""
     members: tuple[EnsembleMember, ...]
-    """The configured members, with disk ids 0. They count only until the log has a
-    configuration."""
     quorums: str
-    """The configured quorum system, which counts for as long as `members` does."""
+    """The members, with disk ids 0, and their quorums count until the log has a configuration."""
     heartbeat_ms: int = attrs.field(default=100, validator=gt(1))
     """Interval of the leader's heartbeats."""
     election_ms: int = attrs.field(default=1000, validator=gt(1))

@@ -3,10 +3,10 @@
 One change at a time, the leader:
 
 1. promotes a learner that has caught up;
-2. readmits a voter that lost its disk, once the new disk has caught up and the old one has been
-   silent for STEADY_MS: two processes with one id would take turns. `Node.change` checks that the
-   intact disks can commit this. A disk that appeared while the old one was connected may belong to
-   a configuration file copied to another host. It waits for longer than a restart takes;
+2. readmits a voter that lost its disk, if the intact disks can commit that. The new disk must have
+   caught up, and have answered alone for STEADY_MS: two processes with one id would take turns. If
+   it appeared while the old disk was connected, a configuration file may have been copied to
+   another host. The leader then waits for longer than a restart takes;
 3. records the addresses of a replica that has moved. Each replica sends its own whenever it begins
    to follow. If its file says only where it listens, the other replicas send what their files say.
 
@@ -89,6 +89,7 @@ class Changes:
         self, node: Node, links: Links, settings: ReplicaSettings, tell: Callable[[str], None]
     ) -> None:
         self._node = node
+        self._own_id = node.disk[0]
         self._links = links
         self._settings = settings
         self._silence_ms = settings.node.election_ms
@@ -178,7 +179,7 @@ class Changes:
             after = before
         algorithm = ",".join(jute.decode_all(Settings, after.settings).digest_algorithms).encode()
         told = AlterReply(
-            refusal, is_busy, self._node.disk[0], self._told(before), self._told(after), algorithm
+            refusal, is_busy, self._own_id, self._told(before), self._told(after), algorithm
         )
         return ChangeReply(request.token, index, 0, jute.encode(told))
 
@@ -200,7 +201,7 @@ class Changes:
             reason = f"replica {away[0]} is away, and may still run the first release"
             raise _RefusedError(ReconfigDisabled, f"{reason}: start it, or remove it")
         reason = self._node.why_not(changed)
-        if not reason and self._node.disk[0] not in changed.voters():
+        if not reason and self._own_id not in changed.voters():
             reason = self._why_no_election(changed)  # writes would stop without a successor
         if reason:
             raise _RefusedError(NewConfigNoQuorum, reason)
@@ -214,7 +215,7 @@ class Changes:
         return f"nobody else could be elected: {missing} is missing or behind" if missing else ""
 
     def _hand_over(self, heir: int, *, is_trial: bool) -> None:
-        if heir == self._node.disk[0]:
+        if heir == self._own_id:
             return
         membership = self._node.membership
         if heir not in membership.voters:
@@ -231,7 +232,7 @@ class Changes:
     def _told(self, configuration: Configuration) -> EnsembleTold:
         """Describe a configuration, and which of its members are present."""
         level, heard = self._disks(), {n: disk_id for n, (disk_id, _since) in self._heard.items()}
-        level[self._node.disk[0]] = heard[self._node.disk[0]] = self._node.disk[1]
+        level[self._own_id] = heard[self._own_id] = self._node.disk[1]
         settings = jute.decode_all(Settings, configuration.settings)
         # Until a change is over, a new leader may need the disks of the old configuration.
         is_other = configuration is not self._node.configuration
@@ -248,9 +249,8 @@ class Changes:
             )
             for member in configuration.members
         )
-        return EnsembleTold(
-            members, configuration.quorums, settings.ttl_nodes, bool(settings.super_digest)
-        )
+        has_super_user = bool(settings.super_digest)
+        return EnsembleTold(members, configuration.quorums, settings.ttl_nodes, has_super_user)
 
     def _propose(self, configuration: Configuration) -> int:
         now = self._newest
@@ -376,8 +376,8 @@ def _missing_addresses(
         own = ours.get(member.id, member)
         better = attrs.evolve(
             member,
-            peer_address=_dialed(member.peer_address, own.peer_address),
-            client_address=_dialed(member.client_address, own.client_address),
+            peer_address=_dialable(member.peer_address, own.peer_address),
+            client_address=_dialable(member.client_address, own.client_address),
         )
         if better != member:
             lines.append(f"server.{member.id}={server_line(better, ports.get(member.id, 0))}")
@@ -403,8 +403,8 @@ def news_in(configuration: Configuration, before: Configuration | None) -> Itera
         yield "other quorums" if before.quorums != configuration.quorums else "other settings"
 
 
-def _dialed(ruling: str, own: str) -> str:
-    """Return the address from this replica's file if only that one can be dialled."""
+def _dialable(ruling: str, own: str) -> str:
+    """Return the configuration's address, unless only the one from this replica's file works."""
     is_better = own and is_for_listening(ruling) and not is_for_listening(own)
     return own if is_better else ruling
 

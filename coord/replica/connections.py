@@ -92,7 +92,7 @@ class Connection(Outbox):
         self.long_bytes = 0
         """The length of the request for which `LongRequests` has reserved room."""
         self.stops = 0
-        """How many reasons other than its own budget keep it paused."""
+        """The number of reasons to pause it other than its own budget."""
         self.unread_bytes = 0
         """The socket's backlog at the last tick while it was paused."""
         # A connection ends in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each implies the

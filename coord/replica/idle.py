@@ -36,13 +36,13 @@ class Idleness:
         self.is_idle = False
         self._worked_ms = 0
         self._index = self._deadline_ms = 0
-        """The log's end and the node's deadline after the last round; a heartbeat moves that."""
+        """The log's end and the node's deadline after the last round."""
         self._allowed_ms: dict[int, int] = {}
         """At the leader: the interval that each replica's newest report allows."""
 
     @property
     def had_heartbeat(self) -> bool:
-        """Whether a heartbeat was sent or received since the last round (rule 2)."""
+        """Whether a heartbeat, sent or received, has moved the node's deadline (rule 2)."""
         return self._node.deadline_ms != self._deadline_ms
 
     @property

@@ -16,7 +16,7 @@ Neither ensemble may lose acknowledged writes, in whatever order the replicas st
 
 1. A replica exits when it meets a serving ensemble that was restored or rescued after its own was
    founded. It stays if it has been serving for a while itself: its clients rely on it, and the
-   newer ensemble may be only the trial of a backup. That one exits when all members refuse it.
+   newer ensemble may be only the trial of a backup, which exits when all members refuse it.
 2. A restored or rescued replica looks for its peers before it first serves. It exits if one of them
    belongs to another ensemble, which may have served since the backup.
 3. A single voter with an empty folder looks for them too, but waits for that ensemble's leader.
@@ -313,7 +313,7 @@ class Links:
                 del self._refused_ms[peer]
 
     def _meet_foreign(self, peer: int, *, is_replaced: bool) -> None:
-        """Raise ForeignEnsembleError if this replica must yield to another ensemble (1, 2)."""
+        """Raise ForeignEnsembleError if this replica must yield to that ensemble (rules 1, 2)."""
         if is_replaced and not self._node.is_relied_on:
             raise ForeignEnsembleError(
                 f"replica {peer} serves an ensemble that was founded later than that of this data"

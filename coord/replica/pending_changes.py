@@ -32,11 +32,10 @@ class PendingChanges:
         self._token = 0
         self._unsent: list[tuple[InFlightRequest, bytes]] = []
         self._sent: dict[int, tuple[InFlightRequest, bytes]] = {}
-        """By token."""
         self.answered: list[tuple[InFlightRequest, ChangeReply]] = []
         self._delayed: deque[tuple[int, InFlightRequest, bytes]] = deque()
         self._paused: deque[tuple[int, Connection]] = deque()
-        """The items of both begin with the time when their pause ends."""
+        """In both queues, an item begins with the time at which it is due."""
 
     def add(self, request: InFlightRequest, body: bytes) -> None:
         """Take a client's request."""

@@ -139,7 +139,7 @@ class Replica:
         self._unapplied: deque[LogEntry] = deque()
         """Committed entries that wait for the next round (rule 5)."""
         self._has_started = self._has_applied = False
-        """Whether the first round is over, and whether this later round has applied an entry."""
+        """Whether the first round is over, and whether the present one has applied an entry."""
 
     def _receivers_by_type(self) -> dict[type, Callable[[int, Any], None]]:
         return {
@@ -176,9 +176,8 @@ class Replica:
         """Whether the next round is due at once, even without input."""
         if self._unapplied or self._long_steps.counting is not None:
             return True
-        return self.clients.back_pressure.can_go_on or (
-            self.writes.awaits_link and not self.links.is_busy(self._leader)
-        )
+        is_link_free = self.writes.awaits_link and not self.links.is_busy(self._leader)
+        return is_link_free or self.clients.back_pressure.can_go_on
 
     def reset_counts(self, command: str) -> None:
         """Carry out `crst` or `srst`, by either name; ignore other commands. Metrics count on."""

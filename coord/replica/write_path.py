@@ -35,7 +35,7 @@ PATIENCE_MS: Final = 3
 LEADER_PATIENCE_MS: Final = 8
 """A leader's wait for a crowd: twice PATIENCE_MS, plus two messages on a busy machine."""
 CROWD: Final = 16
-"""Writes in one entry. With fewer, one late write would hold up all others. Also the "few" of 5."""
+"""A leader waits longer only for this many writes. Up to this many are "a few" in rule 5."""
 SHARE: Final = 0.9
 """This share of the expected writes is enough."""
 PAUSE_MAX: Final = 64
@@ -148,7 +148,7 @@ class WritePath:
         """Whether to send on this many writes; sets `awaits_more` if only time is lacking."""
         node, origin = self._node, self._origin
         if waiting < PLENTY and node.commit_index > applied_index:
-            return False  # 1
+            return False  # rule 1
         is_uncommitted = node.last_index > node.commit_index
         under_way = len(origin.pending) - origin.unsent
         if is_uncommitted and self._leader == origin.replica:
@@ -160,7 +160,7 @@ class WritePath:
         elif self.peer_latency.is_far:
             self.awaits_more = not self.group_commit.has_waited(now_ms)
         else:
-            return False  # 4
+            return False  # rule 4
         return not self.awaits_more
 
     def forwarded(self, peer: int, message: Forward) -> None:
@@ -255,7 +255,7 @@ class GroupCommit:
         """How many writes to wait for until `_patience_ends_ms`."""
         self._patience_ends_ms = 0
         self._pause, self._next_pause = 0, 1
-        """Entries left without a wait, and the length of the next such pause (3)."""
+        """Entries left without a wait, and the length of the next such pause (rule 3)."""
         self._waiting_since_ms = -1
         """Since when writes have waited behind an uncommitted entry; -1: none do."""
 
@@ -270,7 +270,7 @@ class GroupCommit:
         self._patience_ends_ms = now_ms + (LEADER_PATIENCE_MS if is_crowd else PATIENCE_MS)
 
     def suffices(self, waiting: int, now_ms: int) -> bool:
-        """Whether to send on the waiting writes, while all entries are committed (2, 3)."""
+        """Whether to send on the waiting writes, while all entries are committed (rules 2, 3)."""
         if waiting >= min(self._expected, PLENTY):
             if self._expected:
                 self._next_pause = 1
@@ -284,13 +284,13 @@ class GroupCommit:
         return True
 
     def has_waited(self, now_ms: int) -> bool:
-        """Whether the writes have waited long enough behind an uncommitted entry (4)."""
+        """Whether the writes have waited long enough behind an uncommitted entry (rule 4)."""
         if self._waiting_since_ms < 0:
             self._waiting_since_ms = now_ms
         return now_ms >= self._waiting_since_ms + PATIENCE_MS
 
     def need_no_others(self, waiting: int, under_way: int) -> bool:
-        """Whether the disk is slow and the writes are few (5)."""
+        """Whether the disk is slow and the writes are few (rule 5)."""
         return self.writes_at_once > 1 and waiting + under_way + self._expected <= CROWD
 
     def sent(self) -> None:
@@ -327,5 +327,5 @@ class PeerLatency:
 
     @property
     def is_far(self) -> bool:
-        """Whether entries should overlap (4)."""
+        """Whether entries should overlap (rule 4)."""
         return self._ms >= FAR_MS
