@@ -1,5 +1,6 @@
 """The ways of a write and of a read: as docs/architecture.md lists them, and never backwards."""
 
+import gc
 import re
 import socket
 import sys
@@ -73,6 +74,7 @@ def way_of(request: bytes) -> TracedCalls:
         ask(encode_frame(jute.encode(ConnectRequest(0, 0, 40_000, 0, bytes(16)))))
         ask(request)  # the first one also sets up classes and caches
         ensemble.run_until(lambda: False, 10)
+        gc.collect()  # else a generator of an earlier test might end within the trace
         sys.setprofile(way.note)
         try:
             ask(request)
