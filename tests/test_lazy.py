@@ -66,5 +66,6 @@ assert client.Backoff() == client.Backoff()
 
 
 def test_a_client_needs_no_file_of_coord_after_its_import(tmp_path):
-    package = shutil.copytree(ROOT / "coord", tmp_path / "coord")
+    caches = shutil.ignore_patterns("__pycache__", "*.pyi*")  # other processes rename files there
+    package = shutil.copytree(ROOT / "coord", tmp_path / "coord", ignore=caches)
     run_python("-c", UPGRADE.format(package=str(package)), folder=tmp_path)

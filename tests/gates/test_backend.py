@@ -36,7 +36,9 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 def project(tmp_path):
     pytest.importorskip("setuptools", minversion="77")
     (tmp_path / "coord").mkdir()
-    shutil.copytree(ROOT / ".build", tmp_path / ".build")
+    shutil.copytree(
+        ROOT / ".build", tmp_path / ".build", ignore=shutil.ignore_patterns("__pycache__")
+    )
     (tmp_path / ".build" / "stub.py").write_text("")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     for name in ("__init__", "one", "two"):

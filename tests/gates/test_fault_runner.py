@@ -31,7 +31,8 @@ HANG = ("return size", "while size: size", "tests/test_limits.py::test_small", "
 
 def tried(tmp_path, faults, seconds):
     """Return the exit status, and the tables of the list as they were written."""
-    shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=shutil.ignore_patterns("*.toml"))
+    left_out = shutil.ignore_patterns("*.toml", "__pycache__")
+    shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=left_out)
     tables = [
         f"[[fault]]\nmodule = 'coord/limits.py'\nwhat = ''\nold = {old!r}\nnew = {new!r}\n"
         f"test = {test!r}\n"
