@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import trio
 
@@ -18,11 +19,11 @@ SUPER = "super:secret"
 
 
 class ChangingEnsemble(CoordEnsemble):
-    def __init__(self, folder: Path, founders: int, size: int, quorums: str = "majority") -> None:
+    def __init__(self, folder: Path, founders: int, size: int, **settings: Any) -> None:
         self.founders = range(1, founders + 1)
         self.strangers: dict[int, dict[str, str]] = {}
         """Whose file says nothing of the others, and what else it says."""
-        super().__init__(folder, size, quorums=quorums)
+        super().__init__(folder, size, **settings)
 
     def listed(self, replica: int) -> Iterable[int]:
         """Who founded the ensemble, and whoever joins it."""

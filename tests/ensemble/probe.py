@@ -269,4 +269,4 @@ def remove_tree(probe: Probe, path: str) -> None:
     if probe.try_delete(path).error == frames.NOT_EMPTY:
         for child in probe.children(path)[0]:
             remove_tree(probe, f"{path}/{child}")
-        probe.delete(path)
+        assert probe.try_delete(path).error in (0, frames.NO_NODE)  # a container may be reaped

@@ -31,7 +31,9 @@ def verify(ensemble, storm):
 
 def test_members_and_quorums_change_while_the_leader_is_killed(tmp_path):
     """Before it has heard of a change, while old quorums and new ones are needed, and later."""
-    with ChangingEnsemble(tmp_path, 3, 4) as ensemble, Storm(ensemble) as storm:
+    # Any replica may lead. A window in which a dead voter has the last word lasts until a timeout.
+    four = ChangingEnsemble(tmp_path, 3, 4, election_ms="2s")
+    with four as ensemble, Storm(ensemble) as storm:
         with client.blocking.connect(ensemble.hosts) as zk, zk.lock("/locks/storm") as held:
             ensemble.processes[4].start()
             change(storm, 0.0, lambda: 4 in ensemble.voters(), joining=ensemble.server(4))

@@ -1,11 +1,13 @@
 """A replica lives within the manual's 2 GiB, which the system enforces, whatever one client does.
 
-Each load would take more than that, were nothing refused.
+Each load would take more than that, were nothing refused. The clients' socket buffers are small:
+the kernel has one budget for all of TCP, and over it drops the packets of other tests.
 """
 
 import contextlib
 import resource
 import shutil
+import socket
 import struct
 
 import pytest
@@ -17,6 +19,7 @@ from tests.ensemble.servers import CoordEnsemble
 LIMIT_BYTES = 2 << 30
 MEGABYTE = 1_000_000
 CROWD = 2400
+BUFFER_BYTES = 16 << 10
 
 pytestmark = pytest.mark.skipif(not shutil.which("prlimit"), reason="prlimit is not installed")
 
@@ -26,16 +29,21 @@ def request(code: int, body: bytes) -> bytes:
 
 
 def watch_long_paths(connect):
+    watch = bytearray(request(frames.ADD_WATCH, frames.text("/" + "x" * MEGABYTE) + bytes(4)))
     for connection in range(40):
         probe = connect()
         with contextlib.suppress(ClosedError, ConnectionError):
             for number in range(60):
-                probe.add_watch(f"/{connection}-{number}-{'x' * MEGABYTE}", 0)
+                watch[100:104] = b"%02d%02d" % (connection, number)  # amid the path
+                probe.socket.sendall(watch)
+            for _ in range(60):
+                probe.reply_to(1).reader()
 
 
 def leave_replies_unread(connect):
     connect().set("/", bytes(MEGABYTE))
     for probe in [connect() for _ in range(CROWD)]:
+        probe.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
         with contextlib.suppress(ConnectionError):
             probe.socket.sendall(3 * request(frames.GET_DATA, frames.text("/") + b"\0"))
 
@@ -44,9 +52,13 @@ def leave_requests_unfinished(connect):
     body = frames.text("/") + frames.buffer(bytes(MEGABYTE)) + frames.int32(-1)
     all_but_a_byte = memoryview(request(frames.SET_DATA, body))[:-1]
     left = {connect(): all_but_a_byte for _ in range(CROWD)}
-    for _ in range(3):
+    for probe in left:
+        probe.socket.setblocking(False)
+        probe.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
+    pacer = connect()
+    for _ in range(MEGABYTE // BUFFER_BYTES):
+        pacer.ping()  # the replica has had a turn to read
         for probe, rest in left.items():
-            probe.socket.setblocking(False)
             with contextlib.suppress(OSError):
                 left[probe] = rest[probe.socket.send(rest) :]
 
