@@ -364,3 +364,35 @@ async def test_the_write_ahead_file_waits_for_its_level_and_for_room(
     with trio.move_on_after(100):
         await Server._create_write_ahead_file(running)
     assert len(tried) == calls
+
+
+@pytest.mark.parametrize("step", ["rebuild", "name_tree"])
+def test_the_log_is_changed_only_after_the_writes_in_flight(built, monkeypatch, step):
+    done = []
+    with monkeypatch.context() as patch:
+        writers = [SimpleNamespace(run=lambda _job: done.append("waited"))] * 2
+        log = SimpleNamespace(name_tree=done.append)
+        patch.setattr(built, "_log_writers", writers)
+        patch.setattr(built, "_storage", SimpleNamespace(log=log, distrust_tree=done.append))
+        if step == "rebuild":
+            built._prepare_rebuild(DamagedTree("changed"))
+        else:
+            built.name_tree("changed")
+    assert done == ["waited", "waited", "changed"]
+
+
+async def test_a_replica_with_data_does_not_ask_to_join_again(starts, tmp_path, monkeypatch):
+    monkeypatch.setattr(Storage, "is_new", False)
+    await starts.run(attrs.evolve(loopback(tmp_path, 3), join="127.0.0.1:1"), join=pytest.fail)
+    assert len(starts.servers) == 1
+
+
+async def test_the_end_closes_a_backup_and_a_checkpoint_and_gives_the_folder_back(
+    starts, tmp_path, monkeypatch
+):
+    done, file = [], loopback(tmp_path, 3)
+    monkeypatch.setattr(server.LiveBackups, "end", lambda _self: done.append("backup"))
+    monkeypatch.setattr(server.Checkpointer, "stop", lambda _self: done.append("checkpoint"))
+    monkeypatch.setattr(server, "give_to_owner", done.append)
+    await starts.run(file)
+    assert done == ["backup", "checkpoint", file.data_dir]

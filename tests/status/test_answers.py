@@ -257,3 +257,11 @@ def test_the_two_quorums_and_the_two_volumes_have_figures_of_their_own():
         "coord_log_disk_filling 1",
         "coord_writes_refused 1",
     } <= set(metrics(Status(replica)).splitlines())
+
+
+def test_a_read_only_replica_says_so(status, monkeypatch):
+    monkeypatch.setattr(status, "mode", "read-only")
+    assert told("isro", status) == "ro"
+    assert told("srvr", status).startswith(f"{HEAD}READ-ONLY mode")
+    assert command("isro", status)["read_only"] is command("srvr", status)["read_only"] is True
+    assert command("zabstate", status)["zabstate"] == "election"

@@ -364,3 +364,60 @@ def test_a_change_of_members_is_logged_only_once_it_is_committed(quiet):
     voters = ", ".join(map(str, sorted([leader, kept])))
     changes = [text for _level, text in quiet.news(leader) if "members" in text]
     assert changes[-1] == f"the members have changed: voters {voters}; quorums majority"
+
+
+def test_a_silent_replica_is_not_back_because_its_leader_has_become_a_follower(quiet):
+    leader, still = quiet.leader, quiet.followers[0]
+    quiet.pause(still)
+    quiet.run(2000)
+    assert quiet.news(leader) == [(WARNING, f"replica {still} is connected, but does not answer")]
+    quiet.node(leader).resign()
+    quiet.run(4000)
+    assert quiet.leader not in (None, leader)
+    assert (INFO, f"replica {still} is connected") not in quiet.news(leader)
+
+
+def test_a_pause_does_not_count_as_time_without_a_quorum(quiet):
+    leader = quiet.leader
+    quiet.stop(*quiet.followers)
+    quiet.run(100)
+    quiet.pause(leader)
+    quiet.run(5000)
+    quiet.resume()
+    for run_ms, is_told in ((1000, False), (1000, True)):
+        quiet.run(run_ms)
+        assert (ERROR in {level for level, _text in quiet.news(leader)}) == is_told
+
+
+def test_the_time_between_two_looks_of_an_idle_replica_does_not_count_either(quiet):
+    leader = quiet.leader
+    log = quiet.logs.pop(quiet[leader])
+    quiet.run(4000)
+    quiet.stop(*quiet.followers)
+    quiet.run(100)
+    assert {line.level for line in log.look()} == {WARNING}
+
+
+def test_a_leader_that_still_commits_only_warns_of_a_missing_election_quorum():
+    ensemble = LoggedEnsemble.led(3, quorums="simple L=3 R=2")
+    leader = ensemble.leader
+    ensemble.stop(ensemble.followers[0])
+    ensemble.run(3000)
+    level, text = ensemble.news(leader)[-1]
+    assert (level, text[:17]) == (WARNING, "writes go on, but")
+
+
+def test_a_lost_vote_is_told(quiet):
+    leader, (lost, other) = quiet.leader, quiet.followers
+    quiet.stop(other)  # so the vote cannot be given back
+    quiet.hosts[lost].wipe()
+    quiet.start(lost)
+    quiet.run(500)
+    assert (WARNING, f"replica {lost} has no vote: {event_log.VOTELESS}") in quiet.news(leader)
+
+
+def test_no_rescue_is_advised_while_another_replica_accepts_connections(quiet):
+    quiet.stop(2, 3)
+    quiet[1].replica.links.mute.add(2)
+    quiet.run(65_000)
+    assert HOPELESS not in quiet.lines[1]

@@ -13,7 +13,7 @@ from coord.operations.slices import SLICE_NAMES
 from coord.status.admin_pages import page
 from coord.status.diagnosis import diagnose
 from coord.status.four_letter_words import answer
-from coord.status.quorums import is_spare, majority_lag, missing, votes
+from coord.status.quorums import is_spare, majority_lag, missing, silent, votes
 from coord.status.status import ServerFacts, Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import Served, ServedClient
@@ -148,6 +148,7 @@ def test_the_word_dump_lists_very_many_ephemerals_in_slices():
     status: Any = SimpleNamespace(sessions=lambda: known, ephemerals=ephemerals, connections=())
     text = listed(served, "dump", status)
     assert "Sessions with Ephemerals (1):\n0x1:\n\t/e" in text
+    assert text.count("0x1:\n") == 1
     assert text.count("\t/e") == 2 * SLICE_NAMES
 
 
@@ -267,3 +268,30 @@ def test_mntr_has_a_number_for_a_text_only_while_there_is_that_text(three):
     client.create("/a")
     three.run(100)
     assert numbers() == ["1", str(replica.node.last_index), None]
+
+
+def test_a_refusal_explains_only_a_replica_that_is_absent_while_nobody_leads(three):
+    replica, away = three[three.leader].replica, three.followers[0]
+    three.stop(away)
+    three.run(100)
+    replica.links.refusals[away] = "a reason"
+    assert missing(replica) == ""
+    unfounded = ServedEnsemble(3)
+    unfounded.stop(3)
+    unfounded.run(500)
+    unfounded[1].replica.links.refusals[2] = "an old reason"
+    assert missing(unfounded[1].replica).endswith("start replica 3")
+
+
+@pytest.mark.parametrize(
+    ("leader", "is_voter", "reloads", "limit_ms"),
+    [(1, 1, 0, 1000), (None, 1, 0, 2000), (3, 1, 0, 0), (None, 0, 0, 0), (None, 1, 1, 0)],
+)
+def test_only_a_replica_that_asks_finds_a_peer_silent(leader, is_voter, reloads, limit_ms):
+    node = SimpleNamespace(leader=leader, membership=SimpleNamespace(is_voter=is_voter), peers=())
+    links = SimpleNamespace(ready={2: SimpleNamespace(heard_ms=0, is_silent=True)})
+    replica = SimpleNamespace(id=1, node=node, links=links)
+    replica.settings = SimpleNamespace(node=SimpleNamespace(election_ms=1000))
+    replica.reload = SimpleNamespace(is_needed=reloads)
+    for replica.now_ms in (1000, 1001, 2000, 2001):
+        assert bool(silent(replica)) == (0 < limit_ms < replica.now_ms)

@@ -4,6 +4,7 @@ import contextlib
 import socket
 from email.utils import parsedate_to_datetime
 
+import attrs
 import pytest
 import trio
 
@@ -151,3 +152,17 @@ async def test_a_post_is_taken_only_where_it_is_allowed_and_its_body_is_bounded(
     longest = await ask(sock.getsockname(), post(BODY_BYTES_MAX))
     assert longest.endswith(b"%d bytes" % BODY_BYTES_MAX)
     assert (await ask(sock.getsockname(), post(BODY_BYTES_MAX + 1))).startswith(b"HTTP/1.1 413 ")
+
+
+async def test_a_page_gets_the_parts_of_its_request_and_the_first_of_two_headers(nursery):
+    def remember(request):
+        seen.append(attrs.evolve(request, peer=request.peer.partition(":")[0]))
+        return Page(200, "text/plain", b"")
+
+    seen, sock = [], socket.create_server(("127.0.0.1", 0))
+    sock.setblocking(False)
+    nursery.start_soon(Admin([sock], remember, takes_posts=True).serve)
+    headers = b"Host: h\r\nOrigin: o\r\nOrigin: p\r\nAuthorization: a\r\nContent-Type: t"
+    await ask(sock.getsockname(), b"POST HTTP://h?q=?1 HTTP/1.0\r\n%b\r\n\r\n" % headers)
+    named = {"content_type": "t", "host": "h", "origin": "o", "peer": "127.0.0.1"}
+    assert seen == [AdminRequest("/", "q=?1", b"a", body=b"", **named)]

@@ -7,6 +7,7 @@ import sys
 from base64 import b64encode
 from contextlib import ExitStack, closing
 from functools import partial
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -279,3 +280,22 @@ def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, mon
         ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
         ["- 0", "+ a"],
     ]
+
+
+def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
+    def version(is_open):
+        acl = READABLE if is_open else (Acl(31, BOB),)
+        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": ()}
+        return SimpleNamespace(encoded_acl=jute.encode(AclList(acl)), **fields)
+
+    class Change(SimpleNamespace):
+        action, time_ms, author = "set", 0, None
+
+    versions = [version(is_open) for is_open in (True, True, False, True, True)]
+    events = [Change(before=before, after=after) for before, after in pairwise(versions)]
+    monkeypatch.setattr("coord.history.changes.ZnodeChange", Change)
+    past = SimpleNamespace(events=events)
+    monkeypatch.setattr("coord.history.reading.read_history", lambda *_: past)
+    monkeypatch.setattr("coord.tasks.console_job.CHANGES_MAX", 3)
+    found = history(str(tmp_path), "/a", [["world", "anyone"]], None)
+    assert (found["older"], [each["zxid"] for each in found["events"]]) == (1, ["0x1", None, None])

@@ -22,11 +22,12 @@ from coord.replica.messages import VERSION, Hello, decode, encode
 from coord.storage.errors import DamagedTree
 from coord.tasks import mesh
 from coord.tasks.client_connections import ClientSocket
-from coord.tasks.listeners import Listeners
+from coord.tasks.listeners import SUBJECT_LENGTH_MAX, Listeners
 from coord.tasks.mesh import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS
 from coord.tasks.peer_links import FRAME_BYTES_MAX, HELLO_BYTES_MAX, LENGTH, NO_FRAME
 from coord.tasks.poller import Poller
 from coord.tasks.tls import Handshakes, TlsSocket
+from coord.wire.records import Id
 from tests.certificates import Authority
 from tests.ensemble.processes import reserve_ports
 from tests.replica.served import Served
@@ -437,3 +438,15 @@ async def test_a_name_that_means_loopback_only_here_is_warned_of(
         lines = []
         await served.listeners._check_own_name(lines.append)
     assert ["resolves only to loopback" in line for line in lines] == [True] * is_warned
+
+
+async def test_only_subjects_of_a_bearable_length_become_identities(tmp_path):
+    async def accept(_sock, _context):
+        return SimpleNamespace(subjects=(longest, longest + "x"))
+
+    longest, admitted = "x" * SUBJECT_LENGTH_MAX, []
+    async with opened(1, tmp_path, **keys_of(Authority(tmp_path).files("replica"))) as served:
+        served.listeners._client_handshakes = SimpleNamespace(accept=accept)
+        served.listeners._admit_client = lambda _tls, _address, shown: admitted.append(shown)
+        await served.listeners._shake_hands_with_client(None, "10.0.0.1:999")
+    assert admitted == [(Id("x509", longest),)]

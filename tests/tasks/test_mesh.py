@@ -59,3 +59,18 @@ async def test_a_link_that_the_kernel_cannot_watch_is_closed_and_named(tmp_path,
             fault = await links._link_once(2, served.config.replicas[1].peer)
             assert ours.fileno() == -1
     assert fault.startswith("a limit of this host is reached: ")
+
+
+@pytest.mark.parametrize("announced", ["moved.test:2888", "no address"])
+async def test_a_peer_is_known_by_its_address_in_the_file_and_in_the_ensemble(tmp_path, announced):
+    def shows(host):
+        certificate = {"subjectAltName": (("DNS", host),)}
+        return links._names_replica(SimpleNamespace(certificate=certificate), 2)
+
+    async with opened(1, tmp_path) as served:
+        links, has_moved = served.listeners._mesh, ":" in announced
+        members = {2: SimpleNamespace(peer_address=announced)}
+        served.replica.node.configuration = SimpleNamespace(member=members.get)
+        places = [str(served.config.replicas[1].peer), *[announced] * has_moved]
+        assert list(map(str, links._places(2))) == places
+        assert list(map(shows, ["127.0.0.1", "moved.test", "other.test"])) == [1, has_moved, 0]
