@@ -86,10 +86,6 @@ class Checkpointer:
         bytes_max = min(MEMTABLE_BYTES_MAX, 2 * self._room().data.under_way_bytes_max)
         return self._storage.tree.unflushed_bytes > bytes_max
 
-    def file_bytes(self) -> tuple[int, int]:
-        """Return the reusable bytes of the tree's file, and the bytes still to be written to it."""
-        return self._storage.tree.file.reusable_bytes, self._storage.tree.unflushed_bytes
-
     @property
     def configuration(self) -> bytes:
         """The ensemble's configuration at the last checkpoint."""
