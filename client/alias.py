@@ -58,7 +58,6 @@ class Alias(MetaPathFinder, Loader):
 
 
 def _home(name: str) -> str:
-    """Return the present name of a module, as `coord.client.config` for `client.tls`."""
     within = name.removeprefix(f"{FORMER}.")
     return f"coord.{FORMER}.{MOVED.get(within, within)}"
 

@@ -148,11 +148,10 @@ class TaskAsker(Asker):
 
 
 _inside: dict[asyncio.Task[Any] | None, tuple["TaskBody", ...]] = {}
-"""The bodies that each task is in."""
 
 
 def _bodies(task: asyncio.Task[Any] | None) -> list[Body]:
-    """Return the bodies that a task is in. Cancelled ones are left out, so it can clean up."""
+    """Return the bodies that a task is in, except cancelled ones: the task may still clean up."""
     return [each.body for each in _inside.get(task, ()) if not each.is_cancelled]
 
 

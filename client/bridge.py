@@ -242,7 +242,6 @@ class Body:
     runs_in: int = attrs.field(default=0, init=False)
     """The id of the thread that runs the body or its loop."""
     holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
-    """The holds that the body began with."""
     errands: "set[Errand]" = attrs.field(factory=set, init=False)
     """The body's running calls, which are cancelled when it has to end."""
     _end: Outcome[Any] | None = attrs.field(default=None, init=False)
@@ -304,7 +303,6 @@ class Visit:
     """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
     run: Callable[[], Any]
-    """Runs the callback as a body."""
     _body: Body
 
     def refuse(self) -> None:
@@ -321,14 +319,12 @@ class Errand:
     _tell: Tell
     """Gets the outcome after the cleanup."""
     _asker: Asker
-    """The waiting thread or asyncio task."""
     _within: Sequence[Body] = ()
     """The caller's bodies. If one has to end, the errand is cancelled."""
     _context: Context = attrs.field(factory=copy_context, init=False)
     _scope: trio.CancelScope | None = attrs.field(default=None, init=False)
     _is_cancelled: bool = attrs.field(default=False, init=False)
     _visit: Visit | None = attrs.field(default=None, init=False)
-    """The last visit that was sent to the caller."""
     outcome: Outcome[Any] | None = attrs.field(default=None, init=False)
     """Kept here too, because an interrupted caller may have dropped the outcome that it got."""
 
@@ -398,7 +394,6 @@ class ReadErrand(Errand):
     """An errand that is a single read. It needs no task if the connection has room."""
 
     _answer: Answer[Any] = attrs.field(kw_only=True)
-    """The read as a request."""
     _post: Callable[[Answer[Any]], bool] = attrs.field(kw_only=True)
     """Sends the request if it can; returns whether it did."""
     _is_posted: bool = attrs.field(default=False, init=False)

@@ -109,8 +109,6 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
 
 
 PORT: Final = 2181
-"""The default port."""
-
 _BETWEEN: Final = lazy_pattern(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
 """Stray quotes and the byte order mark, which pasted text may have."""
@@ -208,7 +206,6 @@ def refuse_odd_path(path: str) -> None:
 
 
 def _split_server(word: str) -> tuple[str, str]:
-    """Return the server and the path of a part of the connection string; each may be ""."""
     found = _SCHEME.match(word)
     server, slash, path = word[found.end() if found else 0 :].partition("/")
     if "@" in server:
@@ -680,7 +677,6 @@ def _bare(url: str) -> str:
 
 
 def _texts_of_url(url: str) -> list[tuple[str, str]]:
-    """Return the settings of a URL or a connection string, by name."""
     servers, _, query = _bare(url).partition("?")
     found = _ANY_SCHEME.match(servers)
     has_tls = SCHEMES.get(found[1].lower()) if found else False

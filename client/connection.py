@@ -102,7 +102,6 @@ class Pending:
         self.sent_at = 0.0
         """When it was sent, by the client's clock."""
         self.size = 0
-        """The size of its frame in bytes."""
         self.zxid = 0
         """The last zxid that the client had seen when it sent the request."""
         self._outcome: Reply | Exception | None = None
@@ -233,8 +232,6 @@ SLOWEST_BYTES_PER_SECOND = 32 * 1024
 """A large request gets time to travel at this rate before its reply is due."""
 
 XID_MAX = 0x7FFFFFFF
-"""After this one, xids begin at 1 again."""
-
 ORDERED = frozenset(
     {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.DELETE}
     | {OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.RECONFIG, OpCode.SYNC}
@@ -247,7 +244,7 @@ _REFUSALS = (SessionExpired.code, SessionMoved.code)
 DECIDED = frozenset(
     {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
 )
-"""The results of such requests that only the leader can give."""
+"""The results of ORDERED requests that only the leader can give."""
 
 FAILURES = (
     OSError,
@@ -281,7 +278,7 @@ class SessionConnection:
         self.session: Session | None = None
         """The attached session; None before the handshake."""
         self.lost: str | None = None
-        """Why it ended; None while it lives."""
+        """Why the connection ended; None while it lives."""
         self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
@@ -520,7 +517,6 @@ class SessionConnection:
         pending.settle(item)
 
     def _oldest_xid(self) -> int:
-        """Return the xid of the request whose reply is next."""
         return (self._xid - len(self._pending)) % XID_MAX + 1
 
     def _prove(self, pending: Pending, error: int) -> None:
@@ -545,8 +541,7 @@ class SessionConnection:
 
         The client pings after a third of the timeout without proof, and drops the connection after
         another third. That leaves a third to find another server. If a hold needs sync as proof,
-        both times are halved. Other requests in flight do not count: their replies may prove
-        nothing.
+        both times are halved. Requests in flight do not count: their replies may prove nothing.
         """
         assert self.session is not None
         asked: Pending | None = None
@@ -644,7 +639,6 @@ async def attach(
 
 
 async def _owns_anything(connection: SessionConnection) -> bool:
-    """Whether the connection's session has ephemeral znodes."""
     reply = await connection.ask_first(OpCode.GET_EPHEMERALS, GetEphemeralsRequest("/"))
     return not reply.error and bool(jute.decode(GetEphemeralsReply, reply.body)[0].paths)
 

@@ -36,7 +36,10 @@ from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest
 
 GRACE_SECONDS = 1.0
-"""How long bodies have to end, and how long each step of a last connection may take."""
+"""How long bodies have to end."""
+
+FAREWELL_SECONDS = 1.0
+"""The time limit for each step of the last connection, which closes a session."""
 
 UNWIND_SECONDS = 0.1
 """How long threads have for the handlers around the blocks that they have left."""
@@ -47,8 +50,6 @@ PAUSE_SECONDS = 3.0
 ENDS = "the process ends"
 
 THREAD_NAME = "coord client"
-"""The name of the Trio thread."""
-
 CLOSERS: list[Callable[[], object]] = []
 """Close the shared clients."""
 
@@ -260,7 +261,7 @@ def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
     resume = ConnectRequest(0, 0, timeout_ms, session.id, session.password, read_only=False)
     frames = (ClientConnection().connect_frame(resume), encode_frame(_CLOSE))
     with suppress(OSError), socket.socket(plain.socket.family) as link:
-        link.settimeout(GRACE_SECONDS)
+        link.settimeout(FAREWELL_SECONDS)
         link.connect(plain.socket.getpeername())
         kept = link.dup()
         if isinstance(stream, trio.SSLStream):

@@ -74,7 +74,6 @@ class ReplyLost(ConnectionLoss):
         self.zxid = zxid
         """If the request ran, its zxid is greater than this one."""
         self.session = session
-        """The session it was sent in."""
 
 
 class PicklableError(Exception):

@@ -65,7 +65,7 @@ class Events(Iteration[Event | Resynced]):
 
     async def _next(self) -> Event | Resynced:
         while self._stream.is_empty:
-            if self._stream.standing:
+            if self._stream.has_watch:
                 await self._stream.wait()
             else:
                 await add_watch(self._calls, self._stream)
@@ -83,7 +83,7 @@ class Events(Iteration[Event | Resynced]):
 class QueueingFeed(Feed):
     """The Stats of a znode or a subtree, and the events that the consumer has not taken yet."""
 
-    takes_pieces = False
+    allows_piecemeal = False
 
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         super().__init__(calls, path, recursive=recursive, has_data=False)
@@ -92,10 +92,10 @@ class QueueingFeed(Feed):
         self.mirror.changed = self.changed
         self.events = EventQueue(path, recursive=recursive)
 
-    def stand(self, reply: Reply) -> None:
+    def on_added(self, reply: Reply) -> None:
         """Start following, after a gap."""
-        super().stand(reply)
-        self.events.stand(reply)
+        super().on_added(reply)
+        self.events.on_added(reply)
 
     def push(self, change: Change) -> None:
         """Keep an event, and have the znode read."""

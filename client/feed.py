@@ -60,7 +60,7 @@ _LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
 async def add_watch(calls: Calls, listener: EventListener) -> None:
-    """Ask once for a listener's persistent watch. Its `standing` tells whether that worked."""
+    """Ask once for a listener's persistent watch. Its `has_watch` tells whether that worked."""
     mode = AddWatchMode.PERSISTENT_RECURSIVE if listener.recursive else AddWatchMode.PERSISTENT
     with suppress(ReplyLost), calls.watches.asking(listener) as then:
         await calls.loop.call(OpCode.ADD_WATCH, AddWatchRequest(listener.path, mode), then=then)
@@ -69,7 +69,7 @@ async def add_watch(calls: Calls, listener: EventListener) -> None:
 class Feed(EventListener):
     """A mirror and its watch."""
 
-    takes_pieces = True
+    allows_piecemeal = True
     """Whether one-time watches will do if the server has no persistent ones."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Feed(EventListener):
     @property
     def zxid(self) -> int:
         """The zxid up to which all changes are in the published state."""
-        if self.standing and self.mirror.is_current:
+        if self.has_watch and self.mirror.is_current:
             return max(self.mirror.zxid, self._calls.loop.zxid)
         return self.mirror.zxid
 
@@ -104,11 +104,11 @@ class Feed(EventListener):
         """Set the watch, send reads, or wait until there is something to do."""
         if self._failure is not None:
             failure, self._failure = self._failure, None
-            if self.standing:
+            if self.has_watch:
                 self.mirror.begin()  # a retry may succeed
             raise failure
-        if not self.standing:
-            await self._stand()
+        if not self.has_watch:
+            await self._set_watch()
         elif self.mirror.has_reads and self.mirror.flying < self._reads_max:
             await self._send()
         else:
@@ -121,18 +121,18 @@ class Feed(EventListener):
 
     # Calls from the watch registry.
 
-    def stand(self, reply: Reply) -> None:
+    def on_added(self, reply: Reply) -> None:
         """Take the server's reply to the request for the watch."""
-        if reply.error == Unimplemented.code and self.takes_pieces:
+        if reply.error == Unimplemented.code and self.allows_piecemeal:
             self._calls.watches.is_piecemeal = True
-            self._stand_alone()
-        super().stand(reply)
+            self._use_one_time_watches()
+        super().on_added(reply)
         if not reply.error:
             self.mirror.begin()
 
-    def _stand_alone(self) -> None:
+    def _use_one_time_watches(self) -> None:
         """Follow the subtree by one-time watches, which the reads set."""
-        self.piecemeal = self.mirror.is_piecemeal = self.standing = True
+        self.is_piecemeal = self.mirror.is_piecemeal = self.has_watch = True
         self.mirror.begin()
 
     def push(self, change: Change) -> None:
@@ -152,28 +152,27 @@ class Feed(EventListener):
 
     # Requests.
 
-    async def _stand(self) -> None:
-        if self._calls.watches.is_piecemeal and self.takes_pieces:
+    async def _set_watch(self) -> None:
+        if self._calls.watches.is_piecemeal and self.allows_piecemeal:
             await self._calls.loop.room()
-            self._stand_alone()
+            self._use_one_time_watches()
             return
         try:
             await add_watch(self._calls, self)
         except Unimplemented:
-            if not self.takes_pieces:
+            if not self.allows_piecemeal:
                 raise
-            self._calls.watches.is_piecemeal = True  # even if `stand` was not called
+            self._calls.watches.is_piecemeal = True  # even if `on_added` was not called
 
     async def _send(self) -> None:
-        """Send all the reads that there is room for."""
         connection = await self._calls.loop.room()
-        while self.standing and connection.room > 0 and self.mirror.flying < self._reads_max:
+        while self.has_watch and connection.room > 0 and self.mirror.flying < self._reads_max:
             read = self.mirror.next_read()
             if read is None:
                 return
             opcode, request, kind = QUESTIONS[read.need]
             path = self._prefix + read.path if read.path != "/" else self.path
-            watch = self.piecemeal and self._calls.watches.arms(path, kind)
+            watch = self.is_piecemeal and self._calls.watches.arms(path, kind)
             then = partial(self._receive, self.mirror.era, read)
             connection.post(Pending(opcode, request(path, watch), then))
 

@@ -350,7 +350,6 @@ class Mirror:
     # Publishing.
 
     def _publish(self, cut: Cut) -> None:
-        """Make a cut the state that readers see."""
         news, old = cut.news, self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())

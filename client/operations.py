@@ -43,7 +43,7 @@ CONFIG = "/zookeeper/config"
 """The znode with the ensemble's configuration; the chroot does not apply."""
 
 PUT_AT_ONCE = 500
-"""How many znodes of `put_many` are under way."""
+"""The number of znodes that `put_many` puts at a time."""
 
 
 class Operations:

@@ -4,29 +4,22 @@ A proxy class is generated from the real class, with the same name and methods, 
 written once:
 
 1. A coroutine becomes a call, and a context manager becomes a block.
-2. Other methods and properties run briefly in the Trio thread. Those of IN_PLACE and COLLECTORS run
-   in the caller, because they only read, or fill the caller's own object.
+2. Other methods and properties run briefly in the Trio thread. Those of IN_PLACE and of a
+   `Collector` run in the caller, because they only read, or fill the caller's own object.
 3. An object without async methods, such as a Znode, is a value and needs no proxy.
 """
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    ItemsView,
-    Iterator,
-    KeysView,
-    ValuesView,
-)
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, MappingView
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from functools import partial, wraps
 from types import GenericAlias
 from typing import Any, ClassVar, NoReturn, get_origin
 
-from coord.client import Answer, Batch, Cache, Client, Snapshot, Transaction
+from coord.client import Answer, Batch, Cache, Client
 from coord.client.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
+from coord.client.transactions import Collector
 
 Make = Callable[[], Any]
 Work = Callable[[], Awaitable[Any]]
@@ -37,8 +30,6 @@ READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
 }
 """The most frequent reads, which are sent without a task."""
 
-COLLECTORS = (Batch, Snapshot, Transaction)
-"""Objects that only their caller fills."""
 
 IN_PLACE = frozenset({Cache.__getitem__, Cache.__iter__, Cache.__len__, Cache.children})
 """Frequent methods that read one thing atomically."""
@@ -81,7 +72,6 @@ class Remote:
 
 
 def _in_thread(value: Any) -> Any:
-    """Unwrap a proxy; return other values unchanged."""
     return value._target if isinstance(value, Remote) else value
 
 
@@ -99,9 +89,8 @@ class Flavour(ABC):
 
     def __init__(self, block: type, inside: type) -> None:
         self._block = block
-        """The class of blocks, which are entered and left in the Trio thread."""
         self._inside = inside
-        """The class of bodies that run in the caller. `run` takes a function and arguments."""
+        """The class of the bodies that run in the caller."""
         self._classes: dict[type, type[Remote] | None] = {}
 
     @abstractmethod
@@ -156,7 +145,7 @@ class Flavour(ABC):
             carry = self._open
         elif inspect.isgeneratorfunction(kind):
             carry = self._open_at_once
-        elif issubclass(cls, COLLECTORS) or function in IN_PLACE:
+        elif issubclass(cls, Collector) or function in IN_PLACE:
             carry = self._do
         else:
             carry = self._ask
@@ -211,11 +200,11 @@ class Flavour(ABC):
         return self.wrap(function(), remote._thread)
 
     def _ask(self, remote: Remote, function: Make) -> Any:
-        def settled() -> Any:
+        def copied() -> Any:
             made = function()  # a view is copied: the Trio thread goes on changing it
-            return list(made) if isinstance(made, ItemsView | KeysView | ValuesView) else made
+            return list(made) if isinstance(made, MappingView) else made
 
-        result = remote._thread.ask(settled)
+        result = remote._thread.ask(copied)
         return remote if result is remote._target else self.wrap(result, remote._thread)
 
     @contextmanager

@@ -135,7 +135,6 @@ class ServerList:
         self._failed_passes = 0
         """Passes in which all servers failed, since the last connection that lasted."""
         self._reasons: dict[tuple[str, int], str] = {}
-        """Why each server failed."""
         self._reached = addresses[0]
         """The last server that accepted a connection."""
         self._logged: set[str] = set()
@@ -269,7 +268,6 @@ class ServerList:
         await trio.sleep(pause * random.uniform(0.5, 1))
 
     def _rotate(self) -> None:
-        """Move the first server to the end."""
         self._order = self._order[1:] + self._order[:1]
 
     def _reason(self, host: str, port: int, error: Exception) -> str:

@@ -86,7 +86,6 @@ class Hold(Protocol):
     """A hold that ends with its session, such as a lock."""
 
     prove: Prove
-    """Which replies prove it."""
 
     def lose(self, reason: str) -> None:
         """Mark the hold as lost. Does not wait, and may be called again."""

@@ -79,7 +79,6 @@ class Waiting:
     """A task that waits for a connection with room."""
 
     since: float
-    """By Trio's clock."""
     requests: Sequence[Pending]
     session: Session | None
     """The session that the requests are pinned to, if any."""
@@ -135,7 +134,6 @@ class SessionLoop:
 
     @property
     def _live(self) -> SessionConnection | None:
-        """The connection, unless it is lost."""
         return self._connection if self._connection and self._connection.lost is None else None
 
     @property
@@ -380,7 +378,6 @@ class SessionLoop:
         self._wake()
 
     def _wake(self) -> None:
-        """Wake all tasks that wait for a connection."""
         if self._lot:
             self._lot.unpark_all()
         if self._idle is not None:
@@ -490,7 +487,6 @@ class SessionLoop:
             nursery.cancel_scope.cancel()
 
     async def _serve(self, connection: SessionConnection) -> None:
-        """Keep a connection while it lasts."""
         try:
             async with trio.open_nursery() as tasks:
                 tasks.start_soon(self._tidy, connection)
@@ -580,7 +576,6 @@ class SessionLoop:
         self._install(connection)
 
     def _install(self, connection: SessionConnection) -> None:
-        """Let requests go over this connection."""
         for identity in self._identities:
             if identity.scheme != SASL:
                 posted = connection.post_auth(identity.scheme, identity.credential)

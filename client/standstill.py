@@ -28,7 +28,6 @@ PATIENCE_SECONDS = 1.0
 
 _STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
 _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
-"""The folders of the event loops."""
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parent}{os.sep}"
 _PATIENT = (str(Path(_CLIENT, "bridge.py")), str(Path(_CLIENT, "recipes", "leftovers.py")))

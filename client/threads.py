@@ -69,7 +69,7 @@ def fail_after(seconds: float) -> Iterator[None]:
 
 
 _asker = threading.local()
-"""The thread's identity in `client.recipes.lines`."""
+"""The thread's identity in `client.askers`."""
 
 
 def _waits_as() -> Asker:

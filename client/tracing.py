@@ -36,7 +36,6 @@ class OpenTelemetryInstrument(Instrument):
         self._events = counter("coord.client.watch_events", description="Events of watches.")
         self._states = counter("coord.client.states", description="Changes to each state.")
         self._spans: dict[Call, Span] = {}
-        """The spans of the requests in flight; `reply` removes each."""
 
     def request(self, call: Call) -> None:  # noqa: D102
         name = call.opcode.name.lower()

@@ -81,18 +81,18 @@ class EventListener:
         """Whether the server was ever asked for the watch."""
         self.asking: Callable[[Reply], None] | None = None
         """The callback of the addWatch request in flight; None without one."""
-        self.standing = False
+        self.has_watch = False
         """Whether the server has the watch now."""
-        self.piecemeal = False
+        self.is_piecemeal = False
         """Whether one-time watches below the path replace the persistent one, as before 3.6."""
 
     def concerns(self, change: Change) -> bool:
         """Whether it is an event of this listener."""
-        if not self.standing:
+        if not self.has_watch:
             return False
         if not self.recursive:
             return change.path == self.path
-        if change.kind == EventType.NODE_CHILDREN_CHANGED and not self.piecemeal:
+        if change.kind == EventType.NODE_CHILDREN_CHANGED and not self.is_piecemeal:
             return False
         return self.covers(change.path)
 
@@ -101,10 +101,10 @@ class EventListener:
         below = self.path if self.path == "/" else self.path + "/"
         return path == self.path or path.startswith(below)
 
-    def stand(self, reply: Reply) -> None:
+    def on_added(self, reply: Reply) -> None:
         """Handle the reply to addWatch. After a success the server has the watch."""
         if not reply.error:
-            self.standing = True
+            self.has_watch = True
 
     def push(self, change: Change) -> None:
         """Handle an event, without waiting."""
@@ -123,10 +123,10 @@ class EventQueue(EventListener):
         self._changes: deque[Change | None] = deque()  # None for a gap
         self._wake = trio.Event()
 
-    def stand(self, reply: Reply) -> None:
+    def on_added(self, reply: Reply) -> None:
         """Handle the reply to addWatch. A success queues a gap."""
-        super().stand(reply)
-        if self.standing:
+        super().on_added(reply)
+        if self.has_watch:
             self._break()
             self._wake.set()
 
@@ -165,7 +165,7 @@ class EventQueue(EventListener):
 
     async def wait(self) -> None:
         """Wait until there is something to take, or the watch is lost."""
-        while self.is_empty and self.standing:
+        while self.is_empty and self.has_watch:
             self._wake = trio.Event()
             await self._wake.wait()
 
@@ -210,18 +210,18 @@ class WatchRegistry:
         after it.
         """
 
-        def stand(reply: Reply) -> None:
-            if listener.asking is stand:  # else the request was cancelled, and will be repeated
+        def on_added(reply: Reply) -> None:
+            if listener.asking is on_added:  # else the request was cancelled, and will be repeated
                 listener.asking = None
-                listener.stand(reply)
+                listener.on_added(reply)
                 self._raise_flags(listener.path)
 
         listener.asked = True
-        listener.asking = stand
+        listener.asking = on_added
         try:
-            yield stand
+            yield on_added
         finally:
-            if listener.asking is stand:
+            if listener.asking is on_added:
                 listener.asking = None
                 self._raise_flags(listener.path)
 
@@ -238,8 +238,8 @@ class WatchRegistry:
         """
         self._raise_flags(path)
         for each in self._all_listeners():
-            if each.path == path or (each.piecemeal and each.covers(path)):
-                each.standing, each.asking = False, None  # a request in flight is void too
+            if each.path == path or (each.is_piecemeal and each.covers(path)):
+                each.has_watch, each.asking = False, None  # a request in flight is void too
                 each.drop(trio.current_time())
 
     def _all_listeners(self) -> Iterator[EventListener]:
@@ -256,8 +256,8 @@ class WatchRegistry:
         replace it on servers before 3.9.
         """
         for each in self._listeners.get(path, ()):
-            stands = each.asking is not None or (each.standing and not each.piecemeal)
-            if stands and (kind == WatcherType.DATA or not each.recursive):
+            reports = each.asking is not None or (each.has_watch and not each.is_piecemeal)
+            if reports and (kind == WatcherType.DATA or not each.recursive):
                 return False
         self._armed.add((path, kind))
         return True
@@ -284,7 +284,7 @@ class WatchRegistry:
         for path in self._waiters:
             self._raise_flags(path)
         for listener in self._all_listeners():
-            listener.standing, listener.asking = False, None
+            listener.has_watch, listener.asking = False, None
             listener.drop(since)
 
     def sweep(self) -> Iterator[tuple[str, WatcherType]]:
@@ -303,14 +303,14 @@ class WatchRegistry:
         """Whether a watch is still needed. Any waiter may rely on the data watch of `exists`."""
         return (
             path in self._listeners
-            or any(each.piecemeal and each.covers(path) for each in self._all_listeners())
+            or any(each.is_piecemeal and each.covers(path) for each in self._all_listeners())
             or any(kind in (WatcherType.DATA, each.kind) for each in self._waiters.get(path, ()))
         )
 
     def _close(self, listener: EventListener) -> Iterator[tuple[str, WatcherType]]:
         if not self._remove(self._listeners, listener):
             return
-        if listener.piecemeal:
+        if listener.is_piecemeal:
             for path, kind in sorted(self._armed):
                 if listener.covers(path) and not self._is_needed(path, kind):
                     self._armed.discard((path, kind))

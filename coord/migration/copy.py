@@ -161,7 +161,7 @@ class Copy:
         await self._source.sync()
         for path in changed_acls:
             self._feed.mirror.change(EventType.NODE_DATA_CHANGED, path)
-        while not (self._feed.standing and self._feed.mirror.is_current):
+        while not (self._feed.has_watch and self._feed.mirror.is_current):
             await self._feed.work()
         await self.carry_over()
 

@@ -123,6 +123,25 @@ async def test_a_set_is_sent_again_after_that_of_another(fake, zk, options):
     assert (await zk.set("/a", b"2", **options)).version == 2
 
 
+async def test_equal_data_of_a_later_version_decide_no_set_with_a_version(fake, zk):
+    await zk.create("/a", b"1")
+    fake.drop_request(SET, lambda: [interfere(fake, each) for each in (b"theirs", b"2")])
+    assert await outcome(zk.set("/a", b"2", 0, idempotent=True)) is UNKNOWN
+
+
+async def test_a_set_is_not_repeated_on_a_znode_that_was_created_again(fake, zk):
+    await zk.create("/a", b"1")
+    fake.drop_reply(SET, lambda: [interfere(fake, each) for each in (None, b"theirs")])
+    assert await outcome(zk.set("/a", b"2", 0)) is UNKNOWN
+    assert fake.tree["/a"].data == b"theirs"
+
+
+@pytest.mark.parametrize(("idempotent", "error"), [(False, UNKNOWN), (True, EXISTS)])
+async def test_equal_data_in_another_session_are_not_our_ephemeral(fake, zk, idempotent, error):
+    fake.drop_request(CREATE, lambda: fake.tree.put("/e", b"me", owner=99))
+    assert await outcome(zk.create("/e", b"me", ephemeral=True, idempotent=idempotent)) is error
+
+
 async def test_an_idempotent_set_of_a_znode_that_has_gone_says_so(fake, zk):
     await zk.create("/a", b"1")
     fake.drop_request(SET, lambda: interfere(fake, None))

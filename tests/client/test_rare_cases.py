@@ -14,7 +14,8 @@ import trio.testing
 from coord import client, jute
 from coord.client.askers import PARENTS, PARENTS_MAX, note_parent
 from coord.client.calls import OPEN_ACL, ms_of_ttl
-from coord.client.connection import XID_MAX, Pending, log_in
+from coord.client.client import running
+from coord.client.connection import XID_MAX, Pending, SessionConnection, log_in
 from coord.client.errors import refusal
 from coord.client.logs import LibraryLog
 from coord.client.parallel import for_each
@@ -23,10 +24,10 @@ from coord.client.session import Proofs, Watchdog
 from coord.client.shared import _Lasting
 from coord.client.standstill import Lookout
 from coord.client.watch_registry import EventQueue, WatchRegistry, WatchSet
-from coord.client.znodes import new_marker
+from coord.client.znodes import new_marker, writing
 from coord.wire.connection import Reply
 from coord.wire.digest_md5 import REALM
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SaslReply, SyncRequest
 from tests.client.waiting import is_waited_for, leave, says_nothing, until_quiet
 
@@ -380,7 +381,7 @@ async def test_a_request_that_cannot_be_encoded_does_not_disturb_those_in_flight
 def test_gaps_in_a_row_are_one_gap():
     queue = EventQueue("/a", recursive=False)
     for _ in range(2):
-        queue.stand(Reply(1, 0, 0, b""))
+        queue.on_added(Reply(1, 0, 0, b""))
     assert (queue.take(), queue.is_empty) == (None, True)
 
 
@@ -490,3 +491,91 @@ async def test_a_proof_from_before_the_question_does_not_answer_it(fake, zk):
     await trio.sleep(0.1)
     await zk._calls.loop.prove(zk.session, "sync")
     assert zk.session.proofs.latest("sync") == trio.current_time()
+
+
+async def test_a_session_is_left_to_expire_while_a_body_still_runs(fake, caplog):
+    async def hold(task_status):
+        with pytest.raises(client.LockLost):
+            async with zk.lock("/x"):
+                task_status.started()
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(3)
+
+    caplog.set_level(logging.DEBUG)
+    async with trio.open_nursery() as tasks:
+        async with fake.connect() as zk:
+            await tasks.start(hold)
+            began = trio.current_time()
+        assert trio.current_time() - began == 1  # close_timeout
+        await until_quiet()
+        assert fake.requests[OpCode.CLOSE_SESSION] == 0
+        assert "close_session" not in caplog.text  # nor was it posted and given up
+
+
+def test_a_watch_that_has_fired_is_not_removed_again():
+    registry = WatchRegistry()
+    waiter = registry.wait_for("/a", WatcherType.DATA)
+    assert registry.arms("/a", WatcherType.DATA)
+    event = SimpleNamespace(event_type=client.EventType.NODE_DELETED, path="/a")
+    registry.notify(SimpleNamespace(event=event, zxid=7))
+    registry.leave(waiter)
+    assert list(registry.sweep()) == []
+
+
+async def test_a_request_that_may_not_wait_still_waits_for_the_first_connection(fake):
+    config = client.ClientConfig("one:1", when_away="fail")
+    leave(fake, 2)
+    async with running(config, open_stream=fake.open_stream, clock=trio.current_time) as zk:
+        assert await zk.exists("/none") is None
+
+
+async def test_the_first_failure_of_a_client_stays_its_reason(zk):
+    zk._calls.loop._fail(client.AuthFailed())
+    zk._calls.loop._fail(client.Away())
+    with pytest.raises(client.AuthFailed):
+        await zk.sync()
+
+
+@pytest.mark.parametrize("obstacle", [None, "outbox", "writer", "closed"])
+async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(obstacle):
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        stream = trio.SocketStream(ours)
+        connection = SessionConnection(stream, 0, 10, trio.current_time, print, print)
+        connection._wire = SimpleNamespace(encode_request=lambda *request: b"frame")
+        connection._is_writing = obstacle == "writer"
+        if obstacle == "outbox":
+            connection.post_ping()
+        if obstacle == "closed":
+            ours.close()
+        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
+        assert connection._unsent == (obstacle is not None)
+
+
+async def test_a_refused_ping_proves_nothing(fake, zk):
+    await trio.sleep(1)
+    fake.refuse_next(OpCode.PING, client.ThrottledOp.code)
+    await zk._calls.loop._connection.post_ping().settled()
+    assert zk.session.proofs.heard == 0
+
+
+@pytest.mark.parametrize(("session_timeout", "seconds"), [(1, 0.5), (8, 2), (40, 3)])
+def test_two_servers_share_half_of_the_session_timeout_within_bounds(session_timeout, seconds):
+    servers = ServerList((("a", 1), ("b", 2)), trio.open_tcp_stream)
+    assert servers.patience(session_timeout) == seconds
+
+
+def test_a_read_sets_no_watch_that_would_replace_one_that_is_being_added():
+    registry, listener = WatchRegistry(), EventQueue("/a", recursive=True)
+    registry.listen(listener)
+    with registry.asking(listener):
+        assert not registry.arms("/a", WatcherType.DATA)
+        assert registry.arms("/a", WatcherType.CHILDREN)  # a recursive watch has no such events
+    assert registry.arms("/a", WatcherType.DATA)
+
+
+@pytest.mark.parametrize("field", client.Stat._fields)
+def test_a_write_shows_in_the_zxids_or_in_a_new_ensemble_in_the_time(field):
+    stat = client.Stat(*[0] * 11)
+    is_written = writing(stat._replace(**{field: 1})) != writing(stat)
+    assert is_written is (field in ("czxid", "mzxid", "mtime_ms"))
