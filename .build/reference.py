@@ -8,7 +8,6 @@ import inspect
 import re
 import textwrap
 from collections.abc import Iterator
-from inspect import cleandoc
 from itertools import pairwise
 from pathlib import Path
 
@@ -47,7 +46,7 @@ def entry(name: Named) -> Iterator[str]:
         else:
             yield paragraph
     if not is_member and inspect.isclass(value):
-        yield from attributes(value, name.text)
+        yield from attributes(value)
 
 
 def signature(function: object) -> str:
@@ -73,14 +72,12 @@ class _Default:
         return text if len(text) < 20 and "<" not in text else "…"
 
 
-def attributes(cls: type, text: str) -> Iterator[str]:
+def attributes(cls: type) -> Iterator[str]:
     """Yield what a class says of its attributes, and from which other one it has more."""
     tree = find(cls.__module__, cls.__name__).node
     inits = [each.body for each in tree.body if getattr(each, "name", "") == "__init__"]
     told = [each for body in (tree.body, *inits) for each in _told(body)]
-    if rows := [
-        f"* `{name}`: {about}" for name, about in told if f"\n{name}: " not in cleandoc(text)
-    ]:
+    if rows := [f"* `{name}`: {about}" for name, about in told]:
         yield "\n".join(rows)
     for base in cls.__bases__:
         if base.__name__ in client.__all__ and not issubclass(cls, Exception):

@@ -59,12 +59,11 @@ from coord.client.recipes.semaphore import Semaphore
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import ATTEMPTS, BUCKET_ENTRIES, Claims, WorkQueue
 from coord.client.scopes import is_made_of, scope
-from coord.client.servers import open_any
+from coord.client.servers import ServerList, open_any
 from coord.client.session import Clock, ExportedSession, Prove, Session
-from coord.client.session_loop import ConnectSettings, SessionLoop
+from coord.client.session_loop import SessionLoop
 from coord.client.typed import JSON, Codec, ConfigWatch, Typed
 from coord.client.waiting import waiting_for, with_wait_limit
-from coord.client.watch_registry import WatchRegistry
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
 from coord.client.znodes import new_marker
 from coord.clock import boottime, steady_trio
@@ -660,7 +659,7 @@ class Client(Operations):
         """Return the arguments that every recipe with a hold takes."""
         if prove not in (None, *get_args(Prove)):
             raise ValueError(f'prove must be "sync" or "ping", not {prove!r}')
-        prove = prove or self._calls.loop.settings.config.prove
+        prove = prove or self._calls.loop.config.prove
         return self._calls, self._janitor, self._lines, self._nursery, prove
 
     def _below_root(self, path: str) -> str:
@@ -732,12 +731,9 @@ async def running(
     uses_dns = open_stream is open_any
     if config.tls is not None:
         open_stream = encrypted(open_stream, config.tls)
-    watches = WatchRegistry()
-    loop = SessionLoop(
-        ConnectSettings(config, open_stream, clock, Instruments(instruments), session, uses_dns),
-        watches,
-    )
-    calls = Calls(loop, watches)
+    servers = ServerList(config.hosts.addresses, open_stream, uses_dns=uses_dns)
+    loop = SessionLoop(config, servers, clock, Instruments(instruments), session)
+    calls = Calls(loop, loop.watches)
     janitor = Janitor(calls)
     error: BaseException | None = None
     try:
@@ -749,7 +745,7 @@ async def running(
             if session is not None and loop.session is not None:
                 background.start_soon(janitor.inherit, loop.session, session.timeout)
             if config.follow_members:
-                background.start_soon(follow, calls, loop.servers)
+                background.start_soon(follow, calls, servers)
             try:
                 yield Client(calls, background, janitor)
             except BaseException as raised:

@@ -252,7 +252,7 @@ _farewells: list[Farewell] = []
 def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
     """Connect to the server that has the session. Where that fails, the session expires."""
     session, stream = loop.session, loop.stream
-    if session is None or session.is_exported or not loop.settings.uses_dns:
+    if session is None or session.is_exported or not loop.servers.uses_dns:
         return None
     plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
     if not isinstance(plain, trio.SocketStream):

@@ -3,11 +3,14 @@
 import enum
 import logging
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVarTuple
 
 from coord.client.logs import LibraryLog
 from coord.frozen import frozen
 from coord.wire.numbers import EventType, OpCode
+
+Arguments = TypeVarTuple("Arguments")
 
 _log = LibraryLog("instruments")
 
@@ -137,40 +140,22 @@ class Instrument:
         """
 
 
-class Instruments(Instrument):
-    """All instruments of one client, as one."""
+class Instruments:
+    """All instruments of one client."""
 
-    def __init__(self, instruments: Iterable[Instrument] = ()) -> None:
+    def __init__(self, instruments: Iterable[Instrument]) -> None:
         self._instruments = list(instruments)
 
     def __bool__(self) -> bool:
         return bool(self._instruments)
 
-    def request(self, call: Call) -> None:  # noqa: D102
-        self._tell("request", call)
-
-    def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
-        self._tell("reply", call, error, seconds)
-
-    def watch(self, kind: EventType, path: str) -> None:  # noqa: D102
-        self._tell("watch", kind, path)
-
-    def state(self, state: State) -> None:  # noqa: D102
-        self._tell("state", state)
-
-    def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
-        self._tell("lock_waited", path, token, seconds)
-
-    def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
-        self._tell("lock_held", path, token, seconds)
-
-    def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: D102
-        self._tell("lock_lost", path, token, reason)
-
-    def _tell(self, method: str, *arguments: object) -> None:
+    def tell(
+        self, method: Callable[[Instrument, *Arguments], None], *arguments: *Arguments
+    ) -> None:
+        """Call a method of `Instrument` on each instrument, and drop those that raise."""
         for each in self._instruments.copy():
             try:
-                getattr(each, method)(*arguments)
+                getattr(each, method.__name__)(*arguments)
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
                 _log.exception("%r fails, and is not called any more", each)
                 self._instruments.remove(each)

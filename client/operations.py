@@ -50,7 +50,7 @@ class Operations:
     """The requests of a client, or of a hold: see `Held.client`."""
 
     def __init__(self, calls: Calls) -> None:
-        config = calls.loop.settings.config
+        config = calls.loop.config
         self._calls = calls
         self._requests = attrs.evolve(calls, waits=config.when_away == "wait")
         self._chroot = config.hosts.chroot

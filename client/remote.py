@@ -202,7 +202,7 @@ class Flavour(ABC):
     def _ask(self, remote: Remote, function: Make) -> Any:
         def copied() -> Any:
             made = function()  # a view is copied: the Trio thread goes on changing it
-            return list(made) if isinstance(made, MappingView) else made
+            return list(made) if issubclass(type(made), MappingView) else made
 
         result = remote._thread.ask(copied)
         return remote if result is remote._target else self.wrap(result, remote._thread)

@@ -122,9 +122,10 @@ class ServerList:
         *,
         uses_dns: bool = False,
     ) -> None:
-        """`uses_dns`: `open_stream` looks the hosts up in `coord.names`."""
-        self._uses_dns = uses_dns and not _has_own_resolver()
-        self._open_stream = open_stream
+        self.uses_dns = uses_dns
+        """Whether `open_stream` is the library's own, which looks hosts up."""
+        self._caches_names = uses_dns and not _has_own_resolver()
+        self.open_stream = open_stream
         self._service = service_of(addresses[0][0])
         """The SRV records; None if the servers were given directly."""
         self._given = list(addresses) if self._service is None else []
@@ -156,7 +157,7 @@ class ServerList:
 
     def _learn_names(self) -> None:
         """Resolve all names now, so that they are known if the DNS fails later."""
-        if self._uses_dns:
+        if self._caches_names:
             for host, _port in self._order:
                 names.learn(host)
 
@@ -209,11 +210,11 @@ class ServerList:
         return won[0]
 
     async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
-        is_unknown = self._uses_dns and not names.is_known(address[0])
+        is_unknown = self._caches_names and not names.is_known(address[0])
         if self._reasons.get(address, NO_NAME) == NO_NAME:
             self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
         try:
-            return await self._open_stream(*address)
+            return await self.open_stream(*address)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._reasons[address] = self._reason(*address, error)
             return None

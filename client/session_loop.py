@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from coord.client.config import Auth, ClientConfig, OpenStream
+from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     FAILURES,
     SASL,
@@ -39,7 +39,7 @@ from coord.client.errors import (
     SessionChanged,
     refused_identity,
 )
-from coord.client.instruments import Call, Instruments, State
+from coord.client.instruments import Call, Instrument, Instruments, State
 from coord.client.logs import LibraryLog
 from coord.client.servers import ServerList, Unreachable
 from coord.client.session import Clock, ExportedSession, Hold, Prove, Session, Watchdog
@@ -60,20 +60,6 @@ LOGGED = 10
 _log = LibraryLog("keeper")
 
 
-@frozen
-class ConnectSettings:
-    """The arguments of `connect`."""
-
-    config: ClientConfig
-    open_stream: OpenStream
-    clock: Clock
-    instruments: Instruments
-    session: ExportedSession | None
-    """The session to resume; None for a new one."""
-    uses_dns: bool
-    """Whether `open_stream` is the library's own, which looks hosts up."""
-
-
 @frozen(eq=False)
 class Waiting:
     """A task that waits for a connection with room."""
@@ -89,23 +75,25 @@ class SessionLoop:
 
     _was_connected = False
 
-    def __init__(self, settings: ConnectSettings, watches: WatchRegistry) -> None:
-        self.settings = settings
-        self.watches = watches
-        self.instruments = settings.instruments
-        self.user_path = settings.config.hosts.user_path
-        """Takes the chroot off a path."""
-        given = settings.session
+    def __init__(
+        self,
+        config: ClientConfig,
+        servers: ServerList,
+        clock: Clock,
+        instruments: Instruments,
+        given: ExportedSession | None,
+    ) -> None:
+        self.config = config
+        self.servers = servers
+        self.clock = clock
+        self.instruments = instruments
+        self.watches = WatchRegistry()
+        self.user_path = config.hosts.user_path
         self.session: Session | None = None if given is None else given.resumable()
         """The latest session, even if it has ended; None before the first."""
-        self._config = settings.config
-        self._identities = list(settings.config.auth)
+        self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
-        self._clock = settings.clock
-        self._watchdog = Watchdog(settings.clock)
-        self.servers = ServerList(
-            settings.config.hosts.addresses, settings.open_stream, uses_dns=settings.uses_dns
-        )
+        self._watchdog = Watchdog(clock)
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
         self.since = trio.current_time()
@@ -153,7 +141,7 @@ class SessionLoop:
 
     async def prove(self, session: Session, prove: Prove) -> None:
         """Wait for a proof that the session lives now."""
-        asked_at = self._clock()
+        asked_at = self.clock()
         while session.proofs.latest(prove) < asked_at:
             with suppress(ReplyLost):
                 if prove == "sync":
@@ -365,12 +353,13 @@ class SessionLoop:
         began = trio.current_time()
         calls = [Call(next(self._numbers), each.opcode, each.path) for each in requests]
         for call in calls:
-            self.instruments.request(call)
+            self.instruments.tell(Instrument.request, call)
         try:
             yield
         finally:
             for call, each in zip(calls, requests, strict=True):
-                self.instruments.reply(call, each.error, trio.current_time() - began)
+                seconds = trio.current_time() - began
+                self.instruments.tell(Instrument.reply, call, each.error, seconds)
 
     def _fail(self, error: Exception) -> None:
         if self._failure is None:
@@ -395,7 +384,7 @@ class SessionLoop:
 
     async def connected(self) -> None:
         """Wait for the first connection; raise Away after `connect_timeout`."""
-        seconds = self._config.connect_timeout
+        seconds = self.config.connect_timeout
         with trio.move_on_after(math.inf if seconds is None else seconds):
             await self.room()
             return
@@ -432,7 +421,7 @@ class SessionLoop:
         holds = set() if self.session is None else self.session.holds.copy()
         for hold in holds:
             hold.lose(CLOSED)
-        with trio.move_on_after(self._config.close_timeout, shield=True) as limit:
+        with trio.move_on_after(self.config.close_timeout, shield=True) as limit:
             for hold in holds:
                 await hold.given_back()
             await finish()
@@ -457,14 +446,14 @@ class SessionLoop:
     def _on_event(self, notification: Notification) -> None:
         event = notification.event
         if self.instruments and event.event_type > 0:
-            self.instruments.watch(EventType(event.event_type), event.path or "")
+            self.instruments.tell(Instrument.watch, EventType(event.event_type), event.path or "")
         self.watches.notify(notification)
 
     def _tell_state(self) -> None:
         state = self.state
         if state is not self._told_state:
             self._told_state = state
-            self.instruments.state(state)
+            self.instruments.tell(Instrument.state, state)
 
     # Connections.
 
@@ -518,7 +507,7 @@ class SessionLoop:
                 stream = await self.servers.reach()
             connection = self._new_connection(stream)
             with self._attempt():
-                session = await attach(connection, self.session, self._config, self._clock)
+                session = await attach(connection, self.session, self.config, self.clock)
                 if session is not None:
                     await self._log_in(connection)
                 connection.session = session
@@ -526,7 +515,7 @@ class SessionLoop:
             if connection is not None:
                 self.servers.refuses(error)
             if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
-                if self._config.read_only and self._connection is None:
+                if self.config.read_only and self._connection is None:
                     await self._read_only(nursery)
                 await self.servers.pause()
         finally:
@@ -535,7 +524,7 @@ class SessionLoop:
         return connection
 
     def _attempt(self) -> AbstractContextManager[object]:
-        return trio.fail_after(self.servers.patience(self._config.session_timeout))
+        return trio.fail_after(self.servers.patience(self.config.session_timeout))
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
         """Find a read-only server, and send requests there during the search."""
@@ -543,8 +532,8 @@ class SessionLoop:
             connection = None
             try:
                 with self._attempt():
-                    connection = self._new_connection(await self.settings.open_stream(*address))
-                    session = await attach_read_only(connection, self._config, self._clock)
+                    connection = self._new_connection(await self.servers.open_stream(*address))
+                    session = await attach_read_only(connection, self.config, self.clock)
                     await self._log_in(connection)
                     connection.session = session
             except (ConnectionBroken, *FAILURES):
@@ -558,13 +547,13 @@ class SessionLoop:
 
     def _new_connection(self, stream: trio.abc.Stream) -> SessionConnection:
         return SessionConnection(
-            stream, self.zxid, self._config.in_flight, self._clock, self._on_event, self._on_room
+            stream, self.zxid, self.config.in_flight, self.clock, self._on_event, self._on_room
         )
 
     def _replace(self, connection: SessionConnection, session: Session) -> None:
         """Move to a connection with a session, and drop the read-only one if there is one."""
         _log.info("session %#x attached", session.id)
-        asked = self._config.session_timeout
+        asked = self.config.session_timeout
         if session is not self.session and session.timeout < asked:
             _log.warning("asked for a session_timeout of %g s, got %g", asked, session.timeout)
         self.servers.serves()

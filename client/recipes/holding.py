@@ -96,9 +96,9 @@ class Acquirer:
         The body must begin without another wait, or it could begin beside the next holder's.
         """
         loop, how = self.calls.loop, self.prove
-        if loop.settings.clock() - session.proofs.latest(how) > session.timeout / 6:
+        if loop.clock() - session.proofs.latest(how) > session.timeout / 6:
             await loop.prove(session, how)
-        while session.proofs.deadline(how) <= loop.settings.clock():
+        while session.proofs.deadline(how) <= loop.clock():
             await loop.prove(session, how)  # the process was suspended while the reply travelled
         if session.ended is not None:
             raise SessionChanged(session.ended)
@@ -226,7 +226,7 @@ class BaseHold:
         loop = self._calls.loop
         if self._reason is not None or loop.is_forked:
             return 0.0  # a fork would not hear of the end
-        return max(0.0, self._deadline() - loop.settings.clock())
+        return max(0.0, self._deadline() - loop.clock())
 
     @property
     def _calls(self) -> Calls:

@@ -156,7 +156,7 @@ class Lease(BaseHold):
             await trio.sleep(min(left, LOOK_SECONDS))
 
     async def _renew_when_due(self) -> None:
-        clock = self._calls.loop.settings.clock
+        clock = self._calls.loop.clock
         due_in = self._place.sent_at + self.seconds / 3 - clock()
         if due_in > 0:
             await trio.sleep(min(due_in, LOOK_SECONDS))
@@ -171,7 +171,7 @@ class Lease(BaseHold):
         version = await lease_holder.version(self._calls, term.parent, term.marker)
         if version is None:
             raise NoNode(term.path)
-        end = self._calls.loop.settings.clock() + term.ahead + self.seconds
+        end = self._calls.loop.clock() + term.ahead + self.seconds
         alias = lease_holder.path_below(term.parent)
         # BadVersion: an earlier attempt arrived late, or kazoo has taken the lease.
         with suppress(ReplyLost, BadVersion):
@@ -180,7 +180,7 @@ class Lease(BaseHold):
                 multi.set_data(term.path, self._source.record),
                 multi.set_data(alias, lease_holder.record(term.marker, end), version),
             )
-            term.ahead = renewed.stat.mtime / 1000 - self._calls.loop.settings.clock()
+            term.ahead = renewed.stat.mtime / 1000 - self._calls.loop.clock()
             return True
         return False
 
@@ -283,7 +283,7 @@ class LeaseContender(Acquirer):
     async def _replace(
         self, term: LeaseTerm, root: Znode, ends: list[MultiOperation]
     ) -> int | None:
-        clock = self.calls.loop.settings.clock
+        clock = self.calls.loop.clock
         term.ahead = await self._now_ms() / 1000 - clock()
         begin = multi.set_data(self.parent, term.name.encode(), root.stat.version)
         term.sent_at = clock()
@@ -299,7 +299,7 @@ class LeaseContender(Acquirer):
 
     async def _seconds_left(self, standing: Znode) -> float:
         """Return how long a term lasts without another renewal (rule 1)."""
-        clock, renewal = self.calls.loop.settings.clock, standing.stat.mzxid
+        clock, renewal = self.calls.loop.clock, standing.stat.mzxid
         if renewal not in self._ends:
             try:
                 good_for = float(standing.data.partition(b"\n")[0])

@@ -12,6 +12,7 @@ import attrs
 import trio
 
 from coord.client.errors import ClientClosed
+from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.fence import Fence, StoredFence
@@ -51,7 +52,7 @@ class Held(BaseHold):
 
     def __attrs_post_init__(self) -> None:
         self.prove = self._source.prove
-        self._since = self._calls.loop.settings.clock()
+        self._since = self._calls.loop.clock()
 
     @property
     def session(self) -> Session:
@@ -106,7 +107,7 @@ class Held(BaseHold):
         """Cancel the body. For the client's own use."""
         if self._reason is None:
             super().lose(reason)
-            self._calls.loop.instruments.lock_lost(self.path, self.token, reason)
+            self._calls.loop.instruments.tell(Instrument.lock_lost, self.path, self.token, reason)
 
     def _deadline(self) -> float:
         return self.session.proofs.deadline(self.prove)
@@ -128,7 +129,8 @@ class Held(BaseHold):
             self.lose("its znode had gone before it was released")
         if self._reason is None:
             loop = self._calls.loop
-            loop.instruments.lock_held(self.path, self.token, loop.settings.clock() - self._since)
+            seconds = loop.clock() - self._since
+            loop.instruments.tell(Instrument.lock_held, self.path, self.token, seconds)
 
     async def _watch_znodes(self, watching: trio.CancelScope) -> None:
         """Lose the hold when one of its znodes is deleted."""
@@ -186,11 +188,11 @@ async def hold(
 ) -> AsyncIterator[AnyHeld]:
     """Acquire a lock, a permit or a leadership, and hold it while the body runs."""
     loop = source.calls.loop
-    began = loop.settings.clock()
+    began = loop.clock()
     with waiting_for(f"its turn at {path}", loop):
         place = await source.acquire(wait=wait)
     held = cls(path, place.token, source=source, place=place)
-    loop.instruments.lock_waited(path, place.token, loop.settings.clock() - began)
+    loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
     async with held.block():
         yield held
 

@@ -78,7 +78,7 @@ class Operation:
 
     @_began.default
     def _now(self) -> float:
-        return self.calls.loop.settings.clock()
+        return self.calls.loop.clock()
 
     @property
     def mark(self) -> str:
@@ -141,7 +141,7 @@ class Operation:
                 return await self._read()
             except NoNode:
                 folder = await self.calls.exists(self.folder)
-        in_doubt_for = self.calls.loop.settings.clock() - self._began
+        in_doubt_for = self.calls.loop.clock() - self._began
         if folder is None or folder.czxid > lost.zxid or in_doubt_for > MARK_SECONDS_MAX / 2:
             raise OutcomeUnknown(self.name, own) from lost
         raise NotDone from lost

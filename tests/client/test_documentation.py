@@ -46,6 +46,13 @@ def test_every_parameter_is_explained():
     assert untold == {}, "nothing is said of these"
 
 
+def test_no_field_or_parameter_is_described_twice():
+    """A class that users construct describes its fields itself; any other, at each field."""
+    for each in NAMES:
+        described = re.findall(r"(?m)^\* `(\w+)`: ", "\n".join(reference.entry(each)))
+        assert len(described) == len(set(described)), each.name
+
+
 def test_the_reference_page_says_the_same():
     page = reference.PAGE.read_text(encoding="utf-8")
     assert page == reference.text(), "run: python .build/reference.py"

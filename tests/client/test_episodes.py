@@ -32,7 +32,7 @@ MAY_DIFFER = {
     "ServerList._order": "the next server is tried",
     "ServerList._reached": "the next server is tried",
 }
-MAY_GROW = {"open_stream": "the test's servers", "_open_stream": "the same", "stream": "the same"}
+MAY_GROW = {"open_stream": "the test's servers", "stream": "the same"}
 
 
 async def broken(fake, zk):
