@@ -2,18 +2,22 @@
 
 import asyncio
 import pickle
+import socket
 import sys
 import threading
+from contextlib import nullcontext
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
+import trio
 from outcome import Value
 
 from coord import client
 from coord.client import asyncio_tasks, blocking, ending, testing, threads
 from coord.client.askers import ThreadAsker
 from coord.client.bridge import Visit
+from coord.client.shared import Sharing
 from coord.wire.numbers import OpCode
 
 
@@ -181,3 +185,34 @@ def test_the_ending_thread_runs_each_callback_even_if_one_fails(monkeypatch):
         process.news.put(news)
     process._await_bodies(clients=1)
     assert calls == [KeyError, "second"]
+
+
+@pytest.mark.parametrize(("is_exported", "uses_dns"), [(True, True), (False, False)])
+def test_no_farewell_closes_an_exported_session_or_bypasses_a_transport(is_exported, uses_dns):
+    with socket.socket() as plain:
+        loop = SimpleNamespace(
+            session=SimpleNamespace(is_exported=is_exported),
+            servers=SimpleNamespace(uses_dns=uses_dns),
+            stream=trio.SocketStream(trio.socket.from_stdlib_socket(plain)),
+        )
+        assert ending._prepare_farewell(loop) is None
+
+
+@pytest.mark.parametrize("ended_by", [None, threading.main_thread()])
+def test_on_lost_runs_in_the_ending_thread_if_python_starts_no_other(monkeypatch, ended_by):
+    def refuse(**options):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    process, inside = ending.ProcessClients(), threads.ThreadBody(None)
+    process.ended_by, inside.body.is_over = ended_by, True
+    monkeypatch.setattr(threads, "PROCESS", process)
+    monkeypatch.setattr(threads, "threading", SimpleNamespace(Thread=refuse))
+    with nullcontext() if ended_by else pytest.raises(RuntimeError):
+        inside._tell(print)
+    assert process.news.qsize() == (ended_by is not None)
+
+
+def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
+    sharing = Sharing(client.ClientConfig("one:1"))
+    with sharing._opening, blocking.fail_after(0), pytest.raises(TimeoutError, match="one:1"):
+        sharing._open()
