@@ -13,7 +13,7 @@ import pytest
 from tests.ensemble import frames
 from tests.ensemble import probe as probes
 from tests.ensemble.frames import DATA_CHANGED, DELETED
-from tests.ensemble.probe import Probe, ResumableSession, SentEvent
+from tests.ensemble.probe import Probe, ResumableSession, SentEvent, greeting
 from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 
 
@@ -27,7 +27,7 @@ def test_a_session_that_is_not_valid_is_refused_everywhere_and_never_replaced(en
         for session in (was, unknown, wrong):
             for replica in ensemble.ids:
                 with probes.FrameConnection(ensemble.address(replica)) as connection:
-                    connection.send_frame(probes.greeting(session=session))
+                    connection.send_frame(greeting(session=session))
                     expected = struct.pack(">iiqi16s?", 0, 0, 0, 16, bytes(16), False)
                     assert connection.receive_frame() == expected
                     assert connection.is_closed_by_server()
@@ -70,18 +70,17 @@ def brief(ensemble, tmp_path):
 
 
 def test_a_lost_link_ends_ephemerals_only_after_the_timeout(brief):
-    leader = brief.address(brief.leader())
+    path = "/of-a-lost-link"
+    create = struct.pack(">ii", 1, frames.CREATE) + frames.create_body(path, b"", frames.EPHEMERAL)
     with Probe(brief.address(brief.followers()[0])) as watcher:
-        owner = Probe(leader)
-        owner.create("/of-a-lost-link", flags=frames.EPHEMERAL)
-        watcher.sync()
-        watcher.get("/of-a-lost-link", watch=True)
-        owner.drop()
-        started = time.monotonic()
-        dropped = Probe(leader, session=owner.session, timeout_ms=2000)  # short only from now on
-        dropped.drop()
-        assert dropped.session.timeout_ms == 2000
-        assert watcher.wait_event() == SentEvent(DELETED, "/of-a-lost-link")
+        watcher.add_watch(path, 0).reader()
+        with probes.FrameConnection(brief.address(brief.leader())) as link:
+            started = time.monotonic()
+            # Both at once: the session would not outlast a pause between them.
+            link.socket.sendall(b"".join(map(frames.buffer, (greeting(timeout_ms=2000), create))))
+            assert frames.FieldReader(link.receive_frame()).take("ii") == (0, 2000)
+            link.receive_frame()
+        assert [watcher.wait_event().type for _ in range(2)] == [frames.CREATED, DELETED]
         assert time.monotonic() - started >= 2
 
 
