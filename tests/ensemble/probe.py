@@ -266,7 +266,10 @@ class Probe(FrameConnection):
 
 def remove_tree(probe: Probe, path: str) -> None:
     """Delete a node and all below it; only the nodes with children must be readable."""
-    if probe.try_delete(path).error == frames.NOT_EMPTY:
-        for child in probe.children(path)[0]:
-            remove_tree(probe, f"{path}/{child}")
-        assert probe.try_delete(path).error in (0, frames.NO_NODE)  # a container may be reaped
+    waiting, parents = [path], []  # no recursion: some trees are deeper than Python's stack
+    for each in waiting:
+        if probe.try_delete(each).error == frames.NOT_EMPTY:
+            parents.append(each)
+            waiting += [f"{each}/{child}" for child in probe.children(each)[0]]
+    for each in reversed(parents):
+        assert probe.try_delete(each).error in (0, frames.NO_NODE)  # a container may be reaped
