@@ -12,11 +12,11 @@ from coord.operations.context import Caller, ReadView, require
 from coord.operations.layout import BODY_AT, PairLayout, RequestLayout
 from coord.operations.slices import (
     FEW_NAMES,
+    REPLY_BYTES_MAX,
     SLICE_BYTES,
     SLICE_NAMES,
     SLICE_PATHS,
     Slices,
-    check_size,
     descend,
     tally,
     work_of,
@@ -212,7 +212,8 @@ def _sliced(listing: Listing, end: bytes, prefix: bytes | None = None) -> Slices
             parts.append(_packed(names))
             count += len(names)
             size += len(parts[-1])
-            check_size(size)
+            if size > REPLY_BYTES_MAX:
+                raise MarshallingError(f"a reply of more than {REPLY_BYTES_MAX} bytes")
             yield size
     finally:
         listing.close()

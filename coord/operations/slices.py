@@ -17,7 +17,6 @@ from coord.frozen import frozen
 from coord.state.paths import child_of
 from coord.state.record import children_of, data_length_of
 from coord.state.store import Store
-from coord.wire.errors import MarshallingError
 
 Slices = Generator[Any, None, list[bytes]]
 """Yields the bytes that it holds so far if they can be many, else None."""
@@ -105,9 +104,3 @@ def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, 
                 work = 0
                 yield None
     yield nodes, size
-
-
-def check_size(size: int) -> None:
-    """Raise MarshallingError if a reply exceeds REPLY_BYTES_MAX."""
-    if size > REPLY_BYTES_MAX:
-        raise MarshallingError(f"a reply of more than {REPLY_BYTES_MAX} bytes")
