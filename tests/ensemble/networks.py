@@ -34,6 +34,7 @@ from tests.ensemble.processes import (
     stretched,
     wait_for,
 )
+from tests.ensemble.servers import PATIENT_MS
 from tests.ensemble.upgrade import unpack
 
 WITHIN_S = 10
@@ -245,7 +246,7 @@ def without_a_good_dns(site, delays_s):
 
 def beginning_with_a_bad_dns(site, delays_s):
     site.dns_answers_after(*delays_s)
-    site.start_all()
+    site.start_all(tick_ms=PATIENT_MS)  # or `coord status` may find a lease that has just run out
     began = time.monotonic()
     with blocking.connect(
         "coord.test", session_timeout=4, connect_timeout=stretched(WITHIN_S)

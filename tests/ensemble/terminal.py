@@ -89,7 +89,8 @@ class PseudoTerminal:
 
 def _take_terminal() -> None:
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
+    for number in (signal.SIGHUP, signal.SIGINT):  # ignored under nohup, and in a script's `&`
+        signal.signal(number, signal.SIG_DFL)
 
 
 def coord_in_terminal(*arguments: str, home: Path) -> PseudoTerminal:

@@ -17,7 +17,7 @@ def start(work):
 TOLD = """
 from coord import client
 from coord.client import ending
-ending.GRACE_SECONDS = ending.PAUSE_SECONDS = 30
+ending.GRACE_SECONDS = ending.FAREWELL_SECONDS = ending.PAUSE_SECONDS = 30
 zk = client.blocking.shared(HOSTS)
 
 def work(held):
@@ -75,6 +75,8 @@ def after_the_library():
         print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(60))
 
 from coord import client
+from coord.client import ending
+ending.FAREWELL_SECONDS = 30
 
 def hold():
     with client.blocking.connect(client.ClientConfig.from_env()) as zk, zk.lock(PATH) as held:

@@ -28,7 +28,9 @@ print(served.get(), "served", statuses, zk.describe_lock("/lock").holders)
 BACKGROUND = """
 import os, sys, threading
 from coord import client
+from coord.client import ending
 
+ending.FAREWELL_SECONDS = 30
 zk = client.blocking.shared(os.environ["COORD_HOSTS"], close_timeout=30)
 has_begun = threading.Event()
 
