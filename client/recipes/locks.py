@@ -1,4 +1,4 @@
-"""Holds that end with their session: locks, and the base of permits, terms, rounds and claims.
+"""Locks. `Held` is also the base class of every other hold that ends with its session.
 
 `queue` decides which client gets a lock, and `holding` runs the block.
 """
@@ -45,7 +45,7 @@ class Held(BaseHold):
     """
 
     prove: Prove = attrs.field(init=False)
-    """Which replies prove the hold."""
+    """The request whose replies prove that the session still lives: "ping" or "sync"."""
     _since: float = attrs.field(init=False, repr=False)
     _watching: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _patrolling: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
@@ -81,7 +81,8 @@ class Held(BaseHold):
                 both.set_data("/a", b"1")
                 both.delete("/b")
 
-        Raises LockLost, as `held.client` does. The results do not include that of the guard.
+        Raises LockLost, as `held.client` does. The transaction begins with a check of the hold's
+        znode, which has no entry among the results.
         """
         return self.client.transaction()
 
@@ -140,7 +141,7 @@ class Held(BaseHold):
                     for path in self._place.paths:
                         watched.expect(path, WatcherType.DATA)
                         stat = await self._calls.exists(path, watch=True, session=self.session)
-                        # The next claim of an entry creates a znode of the same name.
+                        # In a work queue, the next holder creates a znode of the same name.
                         if stat is None or stat.czxid > self.token:
                             self.lose("its znode was deleted")
                             return

@@ -86,7 +86,7 @@ class LeaderRole(Role):
         self._uncommitted_bytes = 0
         self._round = 0  # the number of the last heartbeat
         self._beat_ms = self._idle_ms = node.now_ms
-        """When the last periodic heartbeat left, and until when its interval may be stretched."""
+        """When the last periodic heartbeat left; until when answers may be rare (see `pace`)."""
         self._barriers: deque[tuple[int, int, int]] = deque()
         """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
         self._announced = self._announced_until = 0
@@ -119,7 +119,7 @@ class LeaderRole(Role):
         journal.commit(lead.committed)
         require(
             checks.promise_suffices(node.membership, set(disk_ids.items())),
-            "L1: an election quorum promised, by the configuration in the history too",
+            "L1: the promises are an election quorum of the configuration in the initial history",
         )
 
     def _genesis(self, disk_ids: Mapping[int, int]) -> Configuration:
@@ -195,7 +195,11 @@ class LeaderRole(Role):
         return index
 
     def announce_stored(self, until: int) -> None:
-        """Fast path: announce each own flush to all members, until an index is committed (F8)."""
+        """Tell all members of each flush of this disk, until index `until` is committed.
+
+        `fast_path` asks for this after two writes have collided: the voters then count the
+        acknowledgements themselves, which saves a message (F8 in `follower`).
+        """
         self._announced_until = until
 
     def why_not(self, configuration: Configuration) -> str:
@@ -391,7 +395,7 @@ class LeaderRole(Role):
         return Stand() if is_won else None  # a single voter wins at once
 
     def pace(self, interval_ms: int) -> None:
-        """Send the next heartbeat this long after the last one."""
+        """Send the next heartbeat this long after the last one; an idle replica slows them."""
         self.deadline_ms = self._beat_ms + interval_ms
         if interval_ms > self._node.settings.heartbeat_ms:
             self._idle_ms = self._node.now_ms + self._node.settings.election_ms

@@ -1,4 +1,8 @@
-"""The durable log: entries, hard state and the name of the valid tree. See docs/storage.md.
+"""The durable log, in LMDB: entries and hard state. See docs/storage.md.
+
+The log also names the folder of the valid tree, because a snapshot arrives in a new folder. The
+*flush mark* is a small file that records the last flushed write. A start needs it to tell a torn
+write from a damaged one.
 
 Rules
 
@@ -84,8 +88,8 @@ class DurableLog:
         self._environment = environment
         self._mark = mark
         self.damaged_frames = damaged_frames
-        """How many flushed frames were missing among them."""
-        # In a new folder each of these calls is a transaction, while the flush mark is still 0.
+        """How many flushed frames this start could not read."""
+        # In a new folder these calls write. After a crash here, the next start begins anew.
         self._values = environment.database(b"state")
         self._entries = environment.database(b"entries")
         self._reader = environment.read()
@@ -99,7 +103,8 @@ class DurableLog:
         self._next_state = self._state
         """The state after that transaction."""
         self._flushes_mark = True
-        """Whether that transaction is the start's, or puts a record on overflow pages."""
+        """Whether the flush mark is flushed too, after that transaction. The start's transaction
+        needs that, and so does one with a large record: without the mark it would count as torn."""
         self._is_committed = False
         """The committing thread sets this, and `finish` clears it."""
 
@@ -115,7 +120,7 @@ class DurableLog:
         self.disk_id = records.disk_id(self._number(b"birth"))
         """Random and positive. It tells a wiped disk from the old one."""
         self.start = records.next_start(self._number(b"start"))
-        """The number of this start; higher than any start of a folder that this one replaces."""
+        """The number of this start. Replicas ignore the writes of a start with a lower number."""
         self._write_start(frames)
 
     @property
@@ -135,7 +140,7 @@ class DurableLog:
 
     @property
     def appended_index(self) -> int:
-        """Index of the last entry, not counting the fast path's votes (`consensus.fast_path`)."""
+        """Index of the last entry, less the undecided ones that `consensus.fast_path` stores."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property
@@ -318,7 +323,10 @@ class DurableLog:
         self._environment.close()
 
     def _write_start(self, frames: Sequence[Frame]) -> None:
-        """Store the start number and a new secret, and take over the frames of the last run."""
+        """Take over the frames of the last run; store the start number and a new secret.
+
+        Each frame carries the secret, so that a client's data cannot pass for a frame.
+        """
         transaction = self._begin()
         self._put(transaction, b"birth", records.NUMBER.pack(self.disk_id))
         self._put(transaction, b"start", records.NUMBER.pack(self.start))
