@@ -35,7 +35,8 @@ PATIENCE_MS: Final = 3
 LEADER_PATIENCE_MS: Final = 8
 """A leader's wait for a crowd: twice PATIENCE_MS, plus two messages on a busy machine."""
 CROWD: Final = 16
-"""A leader waits longer only for this many writes. Up to this many are "a few" in rule 5."""
+"""A leader waits longer only after an entry of this many writes: with fewer, one late write would
+hold up all others. Up to this many are "a few" in rule 5."""
 SHARE: Final = 0.9
 """This share of the expected writes is enough."""
 PAUSE_MAX: Final = 64

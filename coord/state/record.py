@@ -40,7 +40,8 @@ CREATES_AT: Final = 13
 ACL_LENGTH_AT: Final = 21
 ACL_AT: Final = 25
 OPEN_ACL: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
-"""world:anyone with all permissions. Nearly every znode has it, so writes compare it as bytes."""
+"""world:anyone with all permissions. Nearly every znode has it, so writes compare it as bytes.
+Each write reads it several times, which is why this compiled module defines it."""
 OPEN_ACL_PREFIXED: Final = len(OPEN_ACL).to_bytes(4, "big") + OPEN_ACL
 """The open ACL as it is stored at `ACL_LENGTH_AT`."""
 OPEN_BODY_AT: Final = ACL_AT + len(OPEN_ACL)

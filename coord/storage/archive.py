@@ -70,7 +70,8 @@ class Trail:
         ensemble = backup.summary.ensemble
         others = (number for number, place in files.places.items() if place[0] != ensemble)
         self._end = min((each for each in others if each > backup.number), default=sys.maxsize)
-        """The first backup of a later ensemble, whose entries might seem to follow this one's."""
+        """The first backup of a later ensemble. Its entries might seem to follow this one's,
+        because not every entry has a chain that can be checked."""
         self._behind: list[Damage] = []
         """The damage found after the last entry so far, which may hide more entries."""
         self._ahead: list[tuple[int, Damage]] = []

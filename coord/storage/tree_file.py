@@ -238,7 +238,8 @@ class TreeView:
 
 
 _BYTES_MAX: Final = 1 << 20
-"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths."""
+"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths.
+Their bounds are not counted; each is as long as a name."""
 
 
 class NameBounds:
