@@ -199,3 +199,19 @@ def test_a_leader_with_too_few_final_words_asks_again_and_resigns_after_an_elect
     assert not one.take(m.TimeoutNow)
     one.wait(10, one.peers)
     assert one.take(m.TimeoutNow)
+
+
+def test_a_vote_of_the_last_epoch_that_is_flushed_late_does_not_hide_the_new_windows():
+    one = voter()
+    open_window(one, 5)
+    one.disk_works = False
+    one.hear(3, m.Offer(FIRST, 5, b"old"))
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2))
+    one.disk_works = True
+    begun, offered = entries_after(one.first, LATER, b"", b"new")
+    one.hear(3, m.Propose(LATER, 2, prefix(one.first), 2, (begun,)))
+    open_window(one, 1, LATER, sender=3)
+    one.hear(3, m.Offer(LATER, 1, offered.payload))
+    for peer in one.peers:
+        one.hear(peer, m.Vote(LATER, 1, peer, (prefix(begun), prefix(offered))))
+    assert one.applied[-1] == offered

@@ -169,3 +169,12 @@ def test_a_follower_that_loses_the_leaders_connection_holds_a_pre_vote_within_20
         one.node.disconnected(peer)
         one.wait(20)
         assert (one.node.leader, bool(one.take(m.PreVote))) == (leader, leader is None)
+
+
+def test_a_follower_grants_pre_votes_as_soon_as_the_leaders_connection_is_lost():
+    one = ScriptedNode()
+    one.heartbeat()
+    one.hear(3, m.PreVote(ENSEMBLE, 3, 1, False, 0))
+    one.node.disconnected(2)
+    one.hear(3, m.PreVote(ENSEMBLE, 3, 2, False, 0))
+    assert [reply.granted for _, reply in one.take(m.PreVoteReply)] == [False, True]

@@ -317,3 +317,14 @@ def test_a_reader_that_only_takes_its_replies_is_not_silent(served):
     reader.connection.sent(0)
     served.pass_time(reader.session.timeout_ms + 1)
     assert not reader.is_cut
+
+
+def test_clients_wait_as_long_for_a_leader_at_the_second_loss_as_at_the_first():
+    served = Served()
+    for _ in range(2):
+        served.pass_time(LEASE_OVER_MS)
+        patient = served.client()
+        patient.connect()
+        served.pass_time(READ_ONLY_AFTER_MS)
+        assert not patient.is_cut
+        served.pass_time(0, is_led=True)

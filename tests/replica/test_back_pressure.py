@@ -279,3 +279,9 @@ def test_a_client_may_read_nothing_for_its_whole_session_timeout(served, client)
     assert not client.is_cut
     touched_by_tick(served, 1)
     assert client.is_cut
+
+
+def test_a_parked_write_asks_for_the_round_that_sends_it_on(served, client):
+    served.clients.back_pressure.park(client.connection, put(1, b"1"))
+    served.clients.go_on()
+    assert (served.clients.origin.unsent, served.clients.back_pressure.can_go_on) == (1, True)

@@ -363,12 +363,13 @@ def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lo
     changes, clients = PendingChanges(), [served.attached() for _ in range(3)]
     for client in clients:
         changes.add(InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0), b"")
-    _sent, answered, handed_back = changes.take()
+    sent, answered, handed_back = changes.take()
     changes.replied(ChangeReply(answered.token, 9, 0, b""))
     changes.replied(ChangeReply(handed_back.token, 0, ConnectionLoss.code, b""))
     assert changes.passed(8) == []
     changes.lose()
     assert [client.is_cut for client in clients] == [True, True, False]
+    changes.replied(ChangeReply(sent.token, 0, ConnectionLoss.code, b""))  # too late for a retry
     changes.ask_again()
     assert (changes.passed(9), changes.are_new, len(changes.take())) == ([], True, 1)
 

@@ -189,3 +189,18 @@ def test_a_replica_is_wrong_from_the_entry_where_it_first_differed_until_it_is_f
     check.forget(2)
     assert check.wrong == {}
     assert (check.judge({2, 3}, 0), check.wrong) == (0, {})
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+def test_a_reload_forgets_a_snapshot_that_was_discarded_or_installed(is_trusted):
+    replica = Reloading()
+    reload = replica.reload
+    reload.snapshot_received(snapshot_at(8))
+    if is_trusted:
+        reload.end()
+    else:
+        replica.last = 7
+        reload.tick(0, 2, is_receiving=False)
+    replica.last = replica.flushed = 9
+    assert reload.tick(0, 2, is_receiving=False) is None
+    assert replica.discarded == ([] if is_trusted else ["tree-8"])

@@ -152,3 +152,12 @@ def test_plenty_of_writes_wait_for_no_others():
     batching.answered(1000, 0, 0)
     assert not batching.suffices(write_path.PLENTY - 1, 0)
     assert batching.suffices(write_path.PLENTY, 0)
+
+
+@pytest.mark.parametrize(("waiting", "now_ms"), [(CROWD, 0), (1, PATIENCE_MS + 1)])
+def test_no_more_writes_are_expected_once_a_wait_is_over(waiting, now_ms):
+    batching = GroupCommit()
+    batching.writes_at_once = 4
+    batching.answered(CROWD, 0, 0)
+    assert batching.suffices(waiting, now_ms)
+    assert batching.need_no_others(CROWD, 0)

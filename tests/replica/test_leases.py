@@ -153,3 +153,19 @@ def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
         lease.echo(sent_ms)
         barriers.tick(lease, now_ms)
         assert len(barriers.waiting) == waiting
+
+
+def test_a_session_that_has_attached_anew_is_not_reported_for_its_old_connection(follower):
+    follower.clients.activity.heard.add(7)
+    assert listed(follower, 10) == (7,)
+    follower.clients.activity.attach(7, 2)
+    follower.sessions.applied(follower.applied.index + 1, follower.machine, follower.now_ms)
+    assert listed(follower, 20) == ()
+
+
+def test_no_replica_keeps_the_ids_of_ended_sessions(ensemble):
+    activities = [ensemble[number].clients.activity for number in ensemble.living]
+    for activity in activities:
+        activity.ended.add(7)
+    ensemble.run(500)
+    assert [activity.ended for activity in activities] == [set()] * 3

@@ -185,3 +185,16 @@ def test_a_count_that_was_stopped_lets_its_state_go_and_begins_anew():
         steps.count(SimpleNamespace(counting=partial(counting, state)))
         steps.stop()
     assert counted == ["old", "closed", "new", "closed"]
+
+
+def test_a_restarted_replica_applies_its_whole_committed_log_in_its_first_round():
+    ensemble, owner = filled(3, busy_ms=0, log_kept=1000, flush_every=1000)
+    restarted = ensemble.followers[1]
+    for number in range(20):
+        owner.create(f"/{number}")
+        ensemble.run(20)
+    ensemble.stop(restarted)
+    ensemble.start(restarted)
+    life = ensemble[restarted]
+    life.round([])
+    assert life.replica.applied.index == life.replica.node.commit_index > 10

@@ -216,3 +216,11 @@ def test_a_client_with_room_is_read_to_the_end_of_its_request_and_others_in_smal
     assert read_size(short, MIB) == MIB
     with_room = begun(served, FITTING + 1)[0].connection
     assert (read_size(with_room, 1000), read_size(short, MIB)) == (len(LONG) - 100, SHORT_BYTES_MAX)
+
+
+@limited(memory_bytes_max=MIB)
+def test_replies_that_the_socket_has_taken_count_no_longer(served, client, other):
+    client.connection.note_unsent_parts(100_000)
+    client.connection.sent(0)
+    watch(other, 2000)
+    assert (other.is_cut, client.is_cut) == (True, False)

@@ -2,7 +2,7 @@
 
 from coord.consensus.messages import PreVote
 from coord.replica.links import Links
-from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround
+from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround, encode
 from coord.replica.silence import SilenceWatch
 from coord.state.genesis import EIGHTH_RULES
 from tests.replica.test_links import FakeTransport, known
@@ -99,3 +99,11 @@ def test_a_frame_that_stops_arriving_excuses_its_link_only_once():
     watched.link.is_arriving = True
     watched.wait(2 * ELECTION_MS)
     assert len(watched.silent_at) == 1
+
+
+def test_a_link_is_idle_again_once_the_peer_has_answered():
+    watched = Watched()
+    watched.links.send(2, encode(Ping()))
+    watched.link.hear(0)
+    watched.wait(60_000)
+    assert (watched.sent, watched.silent_at) == ([Ping()], [])

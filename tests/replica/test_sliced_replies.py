@@ -383,3 +383,11 @@ def test_long_replies_that_hold_much_together_are_finished_one_by_one(served):
     while sliced:
         assert sum(held.values()) <= 2 * REPLY_BYTES_MAX
         sliced.make_slice()
+
+
+def test_lists_that_have_waited_behind_writes_are_all_answered_though_they_are_many(served):
+    clients = [served.attached() for _ in range(UNDER_WAY_MAX + 5)]
+    expected = [[client.set("/", b""), children(client)] for client in clients]
+    served.commit()
+    finish(served)
+    assert [client.xids() for client in clients] == expected

@@ -373,3 +373,12 @@ def test_four_chunks_are_in_flight_and_an_answer_to_another_transfer_frees_none(
     for answer, count in (SnapshotAnswer(2, 1), 4), (SnapshotAnswer(1, 1), 6):
         tell(transfers, PEER, answer)
         assert [chunk.number for chunk in sent[1:]] == [*range(count)]
+
+
+def test_a_peer_whose_link_is_back_has_the_full_time_again(transfers):
+    transfers.send(PEER, 1)
+    transfers.peer_lost(PEER)
+    transfers.peer_linked(PEER)
+    for now_ms in (1, 1 + module.STANDSTILL_MS_MAX):
+        transfers.tick(now_ms, is_filling=True)
+    assert transfers.lowest_index == 100

@@ -121,3 +121,12 @@ def test_a_folder_with_a_tree_and_no_identity_is_told_how_to_write_it(start, tmp
     (tmp_path / "data" / "identity.json").unlink()
     with pytest.raises(DataFolderError, match=r"identity\.json is gone.*echo '"):
         start()
+
+
+def test_a_folder_that_is_closed_again_leaves_the_next_owners_lock_alone(tmp_path):
+    first = DataFolder(tmp_path / "data", 1)
+    first.close()
+    with closing(DataFolder(tmp_path / "data", 1)):
+        first.close()
+        with pytest.raises(DataFolderError, match="is in use by another process"):
+            DataFolder(tmp_path / "data", 1)
