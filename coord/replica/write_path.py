@@ -264,7 +264,6 @@ class GroupCommit:
         """Note that `count` writes were answered, `foreign` of them by other replicas."""
         if self._pause:
             self._pause -= 1
-            self._expected = 0.0
             return
         self._expected = SHARE * (count + waiting)
         is_crowd = foreign > 0 and count >= CROWD

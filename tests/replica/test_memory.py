@@ -224,3 +224,13 @@ def test_replies_that_the_socket_has_taken_count_no_longer(served, client, other
     client.connection.sent(0)
     watch(other, 2000)
     assert (other.is_cut, client.is_cut) == (True, False)
+
+
+def test_a_closed_connection_keeps_none_of_its_requests(served, client):
+    connection = client.connection
+    client.create("/a")
+    client.sync()
+    client.get("/a")
+    assert (len(connection.queue), len(connection.parked)) == (2, 1)
+    served.clients.closed(connection)
+    assert (len(connection.queue), len(connection.parked), connection.parking) == (0, 0, False)

@@ -102,7 +102,8 @@ def test_a_tree_that_cannot_be_removed(start):
 
 def test_a_flush_mark_that_cannot_be_written(tmp_path):
     mark = FlushMark(tmp_path)
-    mark.close()
+    for _ in range(2):
+        mark.close()
     with pytest.raises(StorageFailed, match=r"a write in .*flushed failed"):
         mark.write(1)
 

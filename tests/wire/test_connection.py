@@ -126,7 +126,7 @@ def test_what_is_kept_is_bounded():
     assert server.receive(bytes(connection.KEPT_BYTES_MAX)) == []
     with pytest.raises(FrameError):
         server.receive(b"\0")
-    assert server.state is ServerState.CLOSED
+    assert (server.state, server.kept_bytes) == (ServerState.CLOSED, 0)
 
 
 # The server's end: requests.
