@@ -6,14 +6,18 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream, Mishap
 from coord.client.testing.loop import Loop
 from coord.virtual.disk import MemoryDisk
+from coord.virtual.ensemble import PipedLinkEnd
 from coord.virtual.network import Pipe, VirtualNetwork
-from coord.virtual.process import leader_among
+from coord.virtual.process import ConnectionEnd, leader_among
 from coord.virtual.timeline import OrderedChannel, Timeline
 from coord.wire.numbers import OpCode
+
+AT_ONCE = Conditions(travel_ms=lambda _from, _to: 0.0)
 
 
 def test_a_run_includes_the_events_of_its_last_moment():
@@ -98,3 +102,30 @@ def test_of_two_established_leaders_the_later_one_counts():
 
     assert leader_among([leading(3, 1), leading(1, 2)]) == 1
     assert leader_among([]) is None
+
+
+def test_a_link_that_has_ended_is_reported_once_and_carries_nothing():
+    inputs, sent = [], []
+    end = PipedLinkEnd(None, SimpleNamespace(input=inputs.append), 2)
+    end.pipe = SimpleNamespace(send=sent.append)
+    for _ in range(2):
+        end.ended()
+    end.send(b"late")
+    assert (len(inputs), sent) == (1, [])
+
+
+def test_several_inputs_wake_a_replica_for_one_round():
+    process, rounds = VirtualEnsemble(1, "majority", AT_ONCE).running[1], []
+    process._timeline = SimpleNamespace(schedule_round=lambda number, _round: rounds.append(number))
+    process.is_due = False
+    for _ in range(2):
+        process.input(print)
+    assert rounds == [1]
+
+
+def test_a_replica_forgets_a_connection_that_it_has_closed():
+    ensemble = VirtualEnsemble(1, "majority", AT_ONCE)
+    client = VirtualClient(ensemble, 1)
+    assert [*ensemble.running[1].connections.values()] == [client]
+    ConnectionEnd.close(client)
+    assert not ensemble.running[1].connections

@@ -9,7 +9,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from coord.cli import dev, hangups, jobs
+from coord.cli import dev, groups, hangups, jobs
 from coord.cli.dev import _EndedError, _Ensemble
 from coord.cli.groups import GroupChild
 from coord.cli.hangups import _reopen
@@ -212,3 +212,16 @@ def test_on_windows_a_child_runs_only_inside_a_job_that_kills_it(monkeypatch):
 def test_dev_refuses_a_host_that_is_no_address():
     done = CliRunner().invoke(dev.dev, ["--host", "a b"])
     assert (done.exit_code, done.stderr.startswith("coord: --host")) == (2, True)
+
+
+def test_a_child_in_a_pipeline_gets_the_terminal_when_it_asks_for_it(monkeypatch):
+    given = []
+    monkeypatch.setattr(os, "isatty", lambda _descriptor: False)
+    monkeypatch.setattr(subprocess, "Popen", lambda *_, **_options: SimpleNamespace(pid=77))
+    monkeypatch.setattr(os, "killpg", lambda *sent: given.append(sent))
+    monkeypatch.setattr(groups, "_foreground", os.getpgrp)
+    monkeypatch.setattr(groups, "_give_terminal", given.append)
+    with GroupChild(["cat"], {}) as child:
+        assert not given
+        child._stop(signal.SIGTTIN)
+    assert given == [77, (77, signal.SIGCONT), os.getpgrp()]

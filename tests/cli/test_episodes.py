@@ -8,11 +8,17 @@ from types import SimpleNamespace
 import pytest
 import trio
 import trio.testing
+from prompt_toolkit.application import create_app_session
+from prompt_toolkit.input import DummyInput
+from prompt_toolkit.output import DummyOutput
 
 from coord.cli import backup_file, member
 from coord.cli.guardian import Guardian
 from coord.cli.hold import Holding
 from coord.cli.reconfiguration import ReconfigError
+from coord.cli.shell import output, prompt
+from coord.cli.shell.shell import Shell
+from coord.cli.shell.table import COMMANDS
 from coord.cli.stderr import StandardError
 from coord.cli.watch import Watching
 from coord.client import testing
@@ -154,3 +160,40 @@ def test_each_report_of_lost_lines_counts_only_the_new_ones():
         assert handler._lost_lines().startswith(b"3 lines are lost")
         handler._lost += 2
         assert handler._lost_lines().startswith(b"2 lines are lost")
+
+
+def test_the_log_waits_for_its_last_lines_only_once():
+    handler = StandardError()
+    handler.close()
+    handler._thread = SimpleNamespace(join=lambda _seconds: pytest.fail("it waits again"))
+    handler.close()
+
+
+async def test_each_progress_bar_is_erased_at_its_end(capfd, autojump_clock):
+    bar = output.ProgressBar(is_wanted=True)
+    bar.is_shown = True
+
+    async def count(bar):
+        with bar.counting("deleting", 2) as advance:
+            await trio.sleep(2 * output.REDRAW_S)
+            advance(1)
+        return capfd.readouterr().err.split(output.ERASE)
+
+    before, drawn, after = await twice_async(bar, count)
+    assert (before, drawn[:12], after) == ("", "deleting 1/2", "")
+
+
+async def test_a_prompt_ends_at_quit(nursery):
+    """In real time: a clock that jumps would not wait for the prompt's thread."""
+    shell = Shell(nursery, COMMANDS, "one:1", output.Output(as_json=False, colours=False))
+    with create_app_session(DummyInput(), DummyOutput()):
+        asking = prompt.Prompt(shell, None)
+        asking._ask_and_carry_out = lambda: shell.run_line("quit")
+        await asking.run()
+    assert shell.output.aside is None
+
+
+async def test_a_subtree_with_several_acls_gets_each_new_one_once(shell, capfd):
+    lines = ("create /t", "create /t/a", "create /t/b x world:anyone:ra", "create /t/c")
+    await outcome(shell, capfd, *lines)
+    assert await outcome(shell, capfd, "setAcl -R -v 0 /t world:anyone:cdra") == []

@@ -317,3 +317,13 @@ def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
     told = night.told("/app", advance=lambda *done: progress.append(done))
     assert told == [FIRST, "set 1 a", "set 2 b"]
     assert progress[-1] == (3, 3)  # KiB
+
+
+def test_each_pass_over_the_log_begins_without_a_skipped_write():
+    scope = ReplayScope(b"/a", is_recursive=False)
+    assert scope.skips(b"/b/c")
+    scope.cover([(OpCode.DELETE, (b"/b", -1))])
+    assert scope.is_stale
+    scope.rewind()
+    scope.cover([(OpCode.DELETE, (b"/b/c", -1))])
+    assert not scope.is_stale

@@ -1,7 +1,7 @@
 """What changes while a large tree is looked at is carried over before the door is shut."""
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -84,6 +84,27 @@ async def test_a_znode_that_is_gone_when_its_acl_is_read_counts_as_not_copied(si
     await sides.source.delete("/b")
     await sides.copy.carry_over()
     assert (sides.copy._changed, await sides.target.exists("/b")) == ({"/b"}, None)
+    await sides.copy.catch_up()
+    assert sides.copy.behind == 0
+
+
+async def test_a_change_counts_as_not_copied_until_the_target_has_it(sides):
+    async def place(_there):
+        behind.append(sides.copy.behind)
+
+    await sides.source.set("/a", b"new")
+    behind, sides.copy._place = [], place
+    await sides.copy.catch_up()
+    assert ({*behind}, sides.copy.behind) == ({1}, 0)
+
+
+async def test_each_late_change_is_yielded_once(sides):
+    async with aclosing(sides.copy.late_changes()) as changes:
+        for path in ("/b", "/c"):
+            await sides.source.create(path)
+            while path not in (late := await anext(changes)):
+                pass
+            assert late == {path}
 
 
 async def test_a_znode_whose_parent_the_target_lacks_is_copied_later(sides):

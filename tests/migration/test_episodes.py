@@ -232,7 +232,8 @@ WELCOME = encode_frame(jute.encode(ConnectResponse(0, 4000, 70, SECRET)))
     ids=["global", "local", "cut short", "too long"],
 )
 async def test_a_session_moves_only_to_a_server_that_makes_it_global(relay, answer, is_moved):
-    async def say(server, _to_target):
+    async def say(server, to_target):
+        relay.reached.append(to_target)
         await server.send_all(answer)
         await server.send_eof()
 
@@ -240,3 +241,4 @@ async def test_a_session_moves_only_to_a_server_that_makes_it_global(relay, answ
     with suppress(NobodyAnswers):
         assert await relay.move(7) == 70
     assert (7 in relay.moved, trio.current_time()) == (is_moved, 0)
+    assert (relay.reached == [True]) == is_moved  # after a success, no other server is asked

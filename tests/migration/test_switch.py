@@ -134,6 +134,7 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, 
         migration = FailingMigration(old, old, lambda *_: None)
         nursery.start_soon(migration.run, Address("127.0.0.1", port))
         assert "QuotaExceeded" in await lines.receive()
+        assert migration._copy is None, "its progress is no longer reported"
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == most, "each client takes two"
         async with await trio.open_tcp_stream("127.0.0.1", port) as program:
             await program.send_all(b"ruok")

@@ -5,6 +5,7 @@ import pytest
 from benchmarks.papers import main
 from benchmarks.papers.virtual import Conditions, VirtualClient, VirtualEnsemble, overwrite
 from benchmarks.papers.windows import meet
+from tests.storage.samples import persist
 
 MESSAGE_MS = 10.0
 
@@ -39,3 +40,12 @@ def test_as_many_followers_may_be_slow_as_the_replication_quorum_leaves(
     assert main(["B4"]) == 0
     _, _, *rows, _, _ = capsys.readouterr().out.splitlines()
     assert [row.split()[-2:] for row in rows] == [["4", "4"], ["5", "5"], ["8", "8"]]
+
+
+def test_writes_that_arrive_during_a_flush_wait_for_its_end() -> None:
+    slow_disk = Conditions(travel_ms=lambda _from, _to: 0.0, flush_ms=lambda: MESSAGE_MS)
+    process = VirtualEnsemble(1, "majority", slow_disk).running[1]
+    for _ in range(2):
+        process._unwritten.append(persist())
+        process._write()
+    assert process._unwritten

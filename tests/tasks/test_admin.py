@@ -7,6 +7,7 @@ from email.utils import parsedate_to_datetime
 import attrs
 import pytest
 import trio
+from trio.testing import memory_stream_pair
 
 from coord.status.admin_pages import AdminRequest, Page
 from coord.tasks.admin import (
@@ -166,3 +167,11 @@ async def test_a_page_gets_the_parts_of_its_request_and_the_first_of_two_headers
     await ask(sock.getsockname(), b"POST HTTP://h?q=?1 HTTP/1.0\r\n%b\r\n\r\n" % headers)
     named = {"content_type": "t", "host": "h", "origin": "o", "peer": "127.0.0.1"}
     assert seen == [AdminRequest("/", "q=?1", b"a", body=b"", **named)]
+
+
+async def test_a_connection_that_has_ended_frees_its_place():
+    client, served = memory_stream_pair()
+    await client.aclose()
+    admin = Admin([], answer)
+    await admin._converse(served)
+    assert not admin._open

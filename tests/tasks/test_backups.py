@@ -475,3 +475,33 @@ async def test_a_backup_that_had_to_give_up_the_tree_ends_and_frees_the_log(repl
     with pytest.raises(BadArguments):
         ask(replica, 0)
     assert (lines, checkpointer.needed) == (["a backup has ended: the file has grown"], (0, 0))
+
+
+async def test_the_hook_runs_once_after_each_write_and_each_backup(
+    guarded, tmp_path, monkeypatch, autojump_clock
+):
+    async def run_process(command, **_options):
+        runs.append(command)
+        return SimpleNamespace(returncode=0)
+
+    async def take_runs():
+        await trio.sleep(5)
+        taken, runs[:] = [*runs], []
+        return taken
+
+    runs = []
+    monkeypatch.setattr(trio, "run_process", run_process)
+    monkeypatch.setattr(following, "HOOK_EVERY_S", 1)
+    guarded.run("auth digest super:test")
+    with closing(ArchiveWriter(tmp_path / "kept")) as archive:
+        follower = Following(FlushingClient(guarded), archive, 1e9, 7, "upload")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(follower._follow)
+            await trio.sleep(5)
+            nursery.start_soon(follower._run_hook)
+            assert await take_runs() == ["upload"]
+            guarded.run("set /secret new")
+            assert await take_runs() == ["upload"]
+            await follower._back_up()
+            assert await take_runs() == ["upload"]
+            nursery.cancel_scope.cancel()

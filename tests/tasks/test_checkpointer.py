@@ -280,3 +280,9 @@ def test_a_received_tree_that_is_not_needed_is_removed(held, tmp_path):
     target.finish(Checkpoint(LogPosition(50, 1, 7)))
     held.discard(name)
     assert folders(tmp_path) == ["tree.1"]
+
+
+def test_a_closed_writer_leaves_the_poller():
+    with closing(Poller()) as poller:
+        Writer(poller, "writer").close()
+        assert not poller._handlers

@@ -46,3 +46,12 @@ def test_writes_that_follow_each_other_at_once_had_to_wait_and_go_to_the_thread(
 def test_one_slow_write_does_not_make_a_slow_disk():
     waits = DiskWaits()
     assert all(write(waits, ms, 1.0) for ms in (0.3, 0.3, 5000.0, 0.3, 5000.0, 0.3))
+
+
+def test_the_first_write_after_a_thread_measures_the_disk_and_the_next_only_corrects():
+    for first_ms, second_ms, is_for_loop in ((9.0, 9.0, False), (0.3, 9.0, True)):
+        waits = DiskWaits()
+        waits.written_in_thread(1.0, 1.0)
+        for ms in (first_ms, second_ms):
+            waits.written_in_loop(ms, 0.0)
+            assert waits.is_for_loop() == is_for_loop

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
 
 from coord.replica.measurements import Measurements
 from coord.tasks.chores import Chores
@@ -150,3 +151,35 @@ async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(slow)
     changing = ["_replica", "_log", "_last_round_ms", "_handed_out", "_wanted_since"]
     twice(slow.loop, write_three, may_grow=dict.fromkeys(changing, "a clock or a statistic"))
     assert slow.replica.measurements.log_syncs.sum_ms == 2 * (7000 + 14_000 + 14_000)
+
+
+def test_a_loop_whose_log_is_full_waits_instead_of_spinning(slow):
+    slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool)
+    for number in (1, 2, 3):
+        slow.write(number)
+    assert not slow.loop.round(0.0)
+
+
+def test_group_commit_learns_how_many_writes_can_be_in_flight(slow):
+    group_commit, waits = slow.replica.writes.group_commit, slow.loop._disk_waits
+    slow.loop._writers *= 2
+    slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool, written_in_thread=max)
+    slow.write(1)
+    assert group_commit.writes_at_once == 2
+    commit, done = slow.jobs.pop()
+    done(commit())
+    slow.loop._disk_waits = waits
+    slow.write(2)
+    assert (slow.stored, group_commit.writes_at_once) == ([1, 2], 1)
+
+
+async def test_a_sleeping_loop_stops_at_once(autojump_clock):
+    replica = GatheringReplica()
+    replica.due_ms += 3_600_000
+    loop = loop_of(replica)
+    loop._poller.until_ready = trio.sleep_forever
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(loop._sleep)
+        await trio.sleep(1)
+        loop.stop()
+    assert trio.current_time() == 1

@@ -126,3 +126,38 @@ def test_ready_clients_share_what_one_round_reads(ends):
     poller.serve([(1000 + number, READ) for number in range(8)])
     poller.serve([])
     assert poller.share_bytes == RECEIVE_BYTES // 8
+
+
+def linked(poller, sock):
+    transport = PeerSocket(poller, sock, "peer:1", print, print, lambda _link: None)
+    transport.start(Link(transport, 2))
+    return transport
+
+
+@pytest.mark.parametrize(
+    "serve", [linked, lambda poller, sock: ClientSocket(poller, Served().clients, sock, "client:1")]
+)
+def test_a_closed_socket_leaves_the_poller_even_if_a_child_has_inherited_it(ends, serve):
+    poller, ours, theirs = ends
+    with ours.dup():
+        serve(poller, ours).close()
+        poller.flush_all()
+        theirs.send(b"more")
+        assert (ours.fileno(), poller.wait(0), poller._handlers) == (-1, [], {})
+
+
+def test_a_link_notes_that_part_of_a_frame_has_arrived(ends):
+    """Otherwise a long frame on a slow network would count as silence."""
+    poller, ours, theirs = ends
+    link = linked(poller, ours).link
+    theirs.send(LENGTH.pack(10) + b"half")
+    poller.serve(poller.wait(0))
+    assert link.is_arriving
+
+
+def test_a_link_is_flushed_once_for_all_frames_of_a_round(ends):
+    poller, ours, _theirs = ends
+    transport = linked(poller, ours)
+    for frame in (b"one", b"two"):
+        transport.send(frame)
+    assert [*poller.woken] == [transport]

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.credentials import contexts
+from coord.credentials import CredentialFiles, contexts
 from coord.tasks import tls
 from coord.tasks.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.tasks.faults import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
@@ -208,3 +208,19 @@ async def test_a_certificate_that_has_expired_is_not_waited_for(tmp_path):
     files = authority.files("replica")
     authority.sign("replica", not_after=LONG_AGO)
     await tls.await_certificate(files, pytest.fail)
+
+
+def test_a_common_name_does_not_stand_for_a_host(pair, authority, good):
+    certificate, key = authority.sign("person", "someone@example.test", person="replica.test")
+    shown = contexts(CredentialFiles(certificate, key, authority.path, "need"))
+    dialer = TlsSocket(pair[0], good.peer_dialer, "replica.test")
+    acceptor = TlsSocket(pair[1], shown.peer_listener)
+    assert not dialer.shake_hands()
+    assert not acceptor.shake_hands()
+    with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
+        dialer.shake_hands()
+
+
+def test_no_listener_issues_session_tickets(good):
+    """A resumed session would skip the check of the certificate."""
+    assert (good.peer_listener.num_tickets, good.client_listener.num_tickets) == (0, 0)
