@@ -1,6 +1,7 @@
 """The test kit: what its verbs do to clients and replicas, and that one seed is one run."""
 
 import logging
+import struct
 import textwrap
 from contextlib import suppress
 from typing import Any
@@ -10,6 +11,7 @@ import trio.testing
 
 from coord import client
 from coord.client import testing
+from coord.wire.frames import encode_frame
 from coord.wire.numbers import OpCode
 from tests.pages import blocks, page
 
@@ -122,6 +124,18 @@ async def test_a_session_outlives_everything_and_who_is_cut_off_does_not_hear_of
         servers.heal(zk)
         await zk.sync()
         assert zk.session is not before
+
+
+async def test_a_request_on_a_connection_that_has_broken_uses_up_no_mishap(servers):
+    async with servers.connect() as zk:
+        old = zk._calls.loop.stream
+        servers.drop_next_reply(zk)
+        await zk.exists("/")
+        dropped = servers.drop_next_request(zk)
+        old.up.send(encode_frame(struct.pack(">ii", 9, OpCode.EXISTS)))  # it was under way
+        assert not dropped.is_set()
+        await zk.exists("/")
+        assert dropped.is_set()
 
 
 async def test_a_request_whose_reply_is_dropped_is_carried_out_and_none_that_is_dropped(servers):

@@ -85,6 +85,25 @@ async def test_who_waits_gets_it_at_once_when_it_is_given_back(timed, zk, other)
     assert got_at[0] - given_back_at < 1
 
 
+async def test_a_standby_remembers_only_the_last_renewal(timed, zk, other, nursery):
+    async def hold(task_status):
+        async with other.lease("/l", TERM):
+            task_status.started()
+            await trio.sleep(3 * TERM)
+
+    await nursery.start(hold)
+    async with zk.lease("/l", TERM) as lease:
+        assert len(lease._source._ends) == 1
+
+
+async def test_it_has_ended_for_other_tasks_as_soon_as_its_body_has(timed, zk):
+    async def look(lease):
+        assert lease.seconds_left() == 0
+
+    async with trio.open_nursery() as nursery, zk.lease("/l", TERM) as lease:
+        nursery.start_soon(look, lease)
+
+
 async def test_a_holder_without_servers_is_cancelled_before_another_can_have_it(timed):
     times: list[float] = []
 

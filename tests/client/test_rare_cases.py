@@ -1,6 +1,7 @@
 """Bounds and rare branches of the client, below its recipes."""
 
 import logging
+import os
 from contextvars import Context
 from datetime import timedelta
 from logging.handlers import BufferingHandler
@@ -19,7 +20,7 @@ from coord.client.connection import XID_MAX, Pending, SessionConnection, log_in
 from coord.client.errors import refusal
 from coord.client.logs import LibraryLog
 from coord.client.parallel import for_each
-from coord.client.servers import ATTEMPT_SECONDS, ServerList
+from coord.client.servers import ATTEMPT_SECONDS, ServerList, await_names
 from coord.client.session import Proofs, Watchdog
 from coord.client.shared import _Lasting
 from coord.client.standstill import Lookout
@@ -144,6 +145,30 @@ async def test_an_expired_client_says_why_it_has_no_new_session(fake, zk):
     await trio.sleep(1)
     assert zk.standing.state is client.State.EXPIRED
     assert "cannot be reached" in zk.standing.reason
+
+
+async def test_a_closed_client_says_why_it_is_closed(fake):
+    async with fake.connect() as zk:
+        pass
+    assert str(zk.standing) == "closed for 0.0 s: the block of connect has ended"
+
+
+async def test_the_wait_for_names_ends_with_the_first_address(autojump_clock, monkeypatch):
+    async def look_up(host):
+        await trio.sleep({"unknown": 1, "quick": 2, "slow": 30}[host])
+        if host == "unknown":
+            raise OSError
+
+    monkeypatch.setattr("coord.names.look_up", look_up)
+    await await_names([("unknown", 1), ("slow", 2), ("quick", 3)])
+    assert trio.current_time() == 2
+
+
+async def test_a_release_that_finds_the_session_expired_reports_the_loss(fake, zk):
+    with pytest.raises(client.LockLost, match="had gone before it was released"):
+        async with zk.lock("/x"):
+            await until_quiet()
+            fake.expire(zk.session.id, quietly=True)
 
 
 # Watches.
@@ -522,6 +547,25 @@ def test_a_watch_that_has_fired_is_not_removed_again():
     assert list(registry.sweep()) == []
 
 
+def test_a_one_time_watch_of_a_closed_listener_is_removed_once():
+    registry = WatchRegistry()
+    assert registry.arms("/a/b", WatcherType.DATA)
+    for removed in ([("/a/b", WatcherType.DATA)], []):
+        listener = EventQueue("/a", recursive=True)
+        listener.is_piecemeal = True
+        registry.listen(listener)
+        registry.leave(listener)
+        assert list(registry.sweep()) == removed
+
+
+def test_a_read_sets_its_own_watch_as_soon_as_that_of_a_listener_is_refused():
+    registry, listener = WatchRegistry(), EventQueue("/a", recursive=True)
+    registry.listen(listener)
+    with registry.asking(listener) as on_added:
+        on_added(Reply(1, 0, client.NoAuth.code, b""))
+        assert registry.arms("/a", WatcherType.DATA)
+
+
 async def test_a_request_that_may_not_wait_still_waits_for_the_first_connection(fake):
     config = client.ClientConfig("one:1", when_away="fail")
     leave(fake, 2)
@@ -536,20 +580,37 @@ async def test_the_first_failure_of_a_client_stays_its_reason(zk):
         await zk.sync()
 
 
-@pytest.mark.parametrize("obstacle", [None, "outbox", "writer", "closed"])
+@pytest.mark.parametrize("obstacle", [None, "outbox", "closed"])
 async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(obstacle):
     ours, theirs = trio.socket.socketpair()
     with ours, theirs:
         stream = trio.SocketStream(ours)
         connection = SessionConnection(stream, 0, 10, trio.current_time, print, print)
         connection._wire = SimpleNamespace(encode_request=lambda *request: b"frame")
-        connection._is_writing = obstacle == "writer"
         if obstacle == "outbox":
             connection.post_ping()
         if obstacle == "closed":
             ours.close()
         connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
         assert connection._unsent == (obstacle is not None)
+
+
+async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(nursery):
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        stream, large = trio.SocketStream(ours), bytes(4_000_000)
+        connection = SessionConnection(stream, 0, 10, trio.current_time, print, list)
+        frames = [large, b"small"]
+        connection._wire = SimpleNamespace(encode_request=lambda *request: frames.pop(0))
+        nursery.start_soon(connection._write)
+        connection.post_ping()
+        await until_quiet()
+        received = os.read(theirs.fileno(), len(large))  # makes room, and the writer does not run
+        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
+        while len(received) < len(large + b"small"):
+            received += await theirs.recv(len(large))
+        assert received.index(b"small") == len(large)
+        nursery.cancel_scope.cancel()
 
 
 async def test_a_refused_ping_proves_nothing(fake, zk):

@@ -178,6 +178,7 @@ async def test_an_entry_goes_together_with_the_effect_of_its_work(fake, zk, queu
         async with claim.finish() as both:
             both.create("/result", b"one")
         assert claim.is_finished
+        assert not zk.session.holds  # so the session needs no proofs, and may be closed
         fake.expire(zk.session.id)  # there is nothing left to lose
         await trio.sleep(1)
     assert (await zk.get("/result")).data == b"one"

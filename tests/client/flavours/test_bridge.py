@@ -7,6 +7,7 @@ import sys
 import threading
 from contextlib import nullcontext
 from functools import partial
+from queue import SimpleQueue
 from types import SimpleNamespace
 
 import pytest
@@ -14,9 +15,9 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import asyncio_tasks, blocking, ending, testing, threads
+from coord.client import asyncio_tasks, blocking, ending, shared, testing, threads
 from coord.client.askers import ThreadAsker
-from coord.client.bridge import Visit
+from coord.client.bridge import ReadErrand, Visit
 from coord.client.shared import Sharing
 from coord.wire.numbers import OpCode
 
@@ -53,6 +54,18 @@ def test_a_read_without_a_reply_ends_at_the_time_limit_and_says_what_it_was(serv
     with pytest.raises(TimeoutError, match="a server to answer exists /a"), blocking.fail_after(0):
         zk.exists("/a")
     servers.disconnect()
+
+
+def test_a_read_that_is_cancelled_after_its_reply_keeps_its_outcome(zk):
+    batch, told = zk._target.batch(), SimpleQueue()
+    batch.is_used = True
+    how = {"answer": batch.exists("/none"), "post": zk._target._calls.loop.post_now}
+    errand = ReadErrand(zk._thread, pytest.fail, told.put, ThreadAsker(None), **how)
+    errand.start()
+    outcome = told.get(timeout=60)
+    zk._thread.ask(errand.stop)
+    assert errand.outcome is outcome
+    assert told.empty()
 
 
 def test_a_read_that_cannot_be_encoded_raises_in_its_caller(zk):
@@ -216,3 +229,31 @@ def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
     sharing = Sharing(client.ClientConfig("one:1"))
     with sharing._opening, blocking.fail_after(0), pytest.raises(TimeoutError, match="one:1"):
         sharing._open()
+
+
+def test_a_shared_client_tries_again_after_a_connect_that_failed():
+    async def open_stream(host, port):
+        raise KeyError(host)
+
+    sharing = Sharing(client.ClientConfig("one:1"))
+    sharing._connect = partial(client.connect, "one:1", open_stream=open_stream)
+    for _ in range(2):
+        with pytest.raises(KeyError, match="one"):
+            sharing._open()
+        assert not sharing._opening.locked()
+
+
+async def test_the_end_of_a_worker_is_hooked_once_for_all_its_clients(monkeypatch):
+    process, hooks = ending.ProcessClients(), []
+    monkeypatch.setattr(ending, "_watch_worker", partial(hooks.append, "hook"))
+    with process.registered("first"), process.registered("second"):
+        assert hooks == ["hook"]
+
+
+def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
+    monkeypatch.setattr(shared, "_clients", {})
+    sharing = Sharing.of("one:1", {})
+    sharing._opened = "the parent's scope", "the parent's client"
+    sharing._opening.acquire()  # by a thread that the fork lacks
+    shared._forget_all()
+    assert (sharing._opened, sharing._opening.locked()) == (None, False)
