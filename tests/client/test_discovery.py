@@ -117,7 +117,9 @@ async def test_an_instance_that_fails_on_end_is_ejected_for_longer_each_time(fak
         assert picked(service) == {"good": 4}
         await trio.sleep(5)
         assert "bad" in picked(service, 9)
-        fail(service, 3)
+        fail(service, 2)
+        assert not service.is_ejected(service.instances[0])  # the count began anew
+        fail(service, 1)
         await trio.sleep(6)
         assert picked(service) == {"good": 4}
         await trio.sleep(4)

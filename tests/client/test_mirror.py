@@ -145,8 +145,7 @@ class MirroredServer(MachineClient):
             self.serve()
             self.receive()
         assert dict(self.mirror.tree()) == self.history[self.tree.zxid]
-        assert all(self.mirror.nodes.names.values())  # nothing is kept for former parents
-        assert not self.mirror._visited
+        assert not self.mirror._visited  # it would grow with each new znode
         for tree, was in self.kept:
             assert dict(tree) == was
 

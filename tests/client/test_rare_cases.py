@@ -171,7 +171,78 @@ async def test_a_release_that_finds_the_session_expired_reports_the_loss(fake, z
             fake.expire(zk.session.id, quietly=True)
 
 
+async def test_a_member_is_not_registered_in_a_new_session_until_it_has_a_znode(fake, zk):
+    async with zk.member("/group") as member:
+        fake.mute = {OpCode.EXISTS}
+        fake.expire(zk.session.id)
+        await trio.sleep(1)
+        assert (zk.state, member.is_registered) == (client.State.CONNECTED, False)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_a_member_is_not_registered_while_its_znode_is_gone(fake, zk, is_replaced):
+    async with zk.member("/group", name="me") as member:
+        await until_quiet()
+        fake.mute = {OpCode.CREATE2}
+        fake.tree.delete("/group/me")
+        if is_replaced:
+            fake.tree.put("/group/me", b"", owner=99)
+        await until_quiet()
+        assert not member.is_registered
+
+
+async def test_a_closing_client_does_not_wait_to_release_the_holds_of_an_earlier_one(fake):
+    async with fake.connect() as earlier:
+        exported = earlier.export_session()
+    fake.mute = {OpCode.SYNC}
+    async with fake.connect(session=exported):
+        leave(fake)
+        await until_quiet()
+        began = trio.current_time()
+    assert trio.current_time() == began
+
+
+async def test_no_body_begins_while_its_client_is_closing(fake, other):
+    async def delay_the_close(task_status):
+        with pytest.raises(client.LockLost):
+            async with zk.lock("/x"):
+                task_status.started()
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(0.8)
+
+    async def release_meanwhile(task_status):
+        async with other.lock("/y"):
+            task_status.started()
+            await trio.sleep(0.4)
+
+    async def wait_in_vain():
+        with pytest.raises(client.ClientClosed):
+            async with zk.lock("/y"):
+                pytest.fail("nobody would cancel this body")
+
+    async with trio.open_nursery() as tasks, fake.connect() as zk:
+        await tasks.start(delay_the_close)
+        await tasks.start(release_meanwhile)
+        tasks.start_soon(wait_in_vain)
+        await until_quiet()
+
+
 # Watches.
+
+
+async def test_a_watch_keeps_nothing_for_each_state(zk):
+    async with zk.watch("/none") as states:
+        await anext(states)
+        assert await says_nothing(states)
+        assert states._waiting == set()
+
+
+async def test_a_cache_keeps_nothing_of_a_parent_that_has_gone(zk):
+    await zk.create("/a/b/c", makepath=True)
+    async with zk.cache("/a") as cache:
+        await zk.delete("/a/b", recursive=True)
+        await cache.sync()
+        assert cache.snapshot()._nodes.names == {}
 
 
 async def test_a_watch_that_went_with_its_connection_is_not_removed_again(fake, zk):

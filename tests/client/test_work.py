@@ -8,7 +8,7 @@ from coord.client.recipes import once
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import is_taken, is_waited_for, until_quiet
+from tests.client.waiting import is_taken, is_waited_for, leave, until_quiet
 
 ASKED = (OpCode.MULTI, OpCode.SYNC, OpCode.GET_DATA)
 """What puts, claims and ends of entries rest on."""
@@ -183,6 +183,13 @@ async def test_an_entry_goes_together_with_the_effect_of_its_work(fake, zk, queu
         await trio.sleep(1)
     assert (await zk.get("/result")).data == b"one"
     assert await queue.size() == 0
+
+
+async def test_a_claim_that_is_lost_amid_its_finish_says_that_the_entry_may_be_gone(fake, queue):
+    await queue.put(b"1")
+    with pytest.raises(client.LockLost, match="may have been finished"):
+        async with queue.claim() as claim, claim.finish():
+            fake.drop_reply(OpCode.MULTI, then=lambda: leave(fake))
 
 
 async def test_an_entry_whose_end_cannot_be_marked_stays(fake, zk, queue):
