@@ -3,7 +3,7 @@
 import errno
 import logging
 import random
-from collections import Counter
+from collections.abc import Callable
 from typing import Literal
 
 import attrs
@@ -63,17 +63,19 @@ class Mishap:
 class LoopNetwork(VirtualNetwork):
     """A network with random delays and planned mishaps, which logs its traffic."""
 
-    def __init__(self, loop: Loop, chance: random.Random, latency: float) -> None:
+    def __init__(
+        self, loop: Loop, chance: random.Random, latency: float, count: Callable[[int], None]
+    ) -> None:
         super().__init__(loop)
         self.loop = loop
         self._chance = chance
         self._latency = latency
+        self._count = count
         self.mishaps: list[Mishap] = []
-        self.requests: Counter[int] = Counter()
 
     def meet(self, dialer: "Dialer", opcode: int) -> Mishap | None:
         """Count a request that has arrived, and return its mishap, if any."""
-        self.requests[opcode] += 1
+        self._count(opcode)
         mishap = next((each for each in self.mishaps if each.meets(dialer, opcode)), None)
         if mishap is not None:
             self.mishaps.remove(mishap)

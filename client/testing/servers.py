@@ -55,8 +55,8 @@ class Ensemble:
             FORMAT_LEVEL, chance.randbytes(32), chance.randbytes(16), None, ttl_nodes=True
         )
         self._loop = Loop()
-        self.network = LoopNetwork(self._loop, chance, latency)
-        self.requests: Counter[int] = self.network.requests
+        self.network = LoopNetwork(self._loop, chance, latency, self._count)
+        self.requests: Counter[int] = Counter()
         """The number of requests received, by OpCode; CREATE_SESSION counts handshakes."""
         node = NodeSettings(
             id=1,
@@ -71,6 +71,9 @@ class Ensemble:
         self._world = MemoryEnsemble(self.network, node, disk_ids, chance.randint)
         self._dialers: dict[Client, Dialer] = {}
         self._dialers_made = 0
+
+    def _count(self, opcode: int) -> None:
+        self.requests[opcode] += 1  # a test may have replaced the counter
 
     @property
     def hosts(self) -> str:

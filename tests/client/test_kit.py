@@ -3,6 +3,7 @@
 import logging
 import struct
 import textwrap
+from collections import Counter
 from contextlib import suppress
 from typing import Any
 
@@ -271,6 +272,13 @@ async def test_a_programs_config_keeps_all_but_its_hosts(servers, chroot, path):
     async with servers.connect() as root, servers.connect(config=config, chroot=chroot) as zk:
         await root.create(path, b"here", makepath=True)
         assert ((await zk.get("/a")).data, zk.session.timeout) == (b"here", 7)
+
+
+async def test_requests_are_counted_in_a_counter_that_the_test_has_assigned(servers):
+    async with servers.connect() as zk:
+        servers.requests = Counter()
+        await zk.exists("/")
+        assert servers.requests[OpCode.EXISTS] == 1
 
 
 async def test_a_replica_that_runs_cannot_be_started(servers):
