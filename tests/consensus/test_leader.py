@@ -5,6 +5,7 @@ import pytest
 
 from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
+from coord.consensus.epochs import make_epoch
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.replication import Progress
 from coord.consensus.settings import Limits
@@ -207,3 +208,11 @@ def test_an_heir_that_is_behind_is_asked_only_after_an_election_timeout():
         one.beat()
         one.answer(one.peers, stored=2)
     assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]
+
+
+def test_each_refusal_makes_the_leader_hold_one_pre_vote():
+    one = ScriptedNode().lead()
+    for _ in range(2):
+        one.hear(3, m.Refusal(one.node.epoch, make_epoch(9, 3)))
+        one.wait(500, [2])
+        assert [peer for peer, _ in one.take(m.PreVote)] == [2, 3]

@@ -52,3 +52,14 @@ def test_writes_that_are_sent_again_wait_for_no_others():
     follower.write()
     follower.path.send_again(0)
     assert follower.forwarded_to() == [1]
+
+
+def test_a_replica_without_a_leader_waits_neither_for_more_writes_nor_for_a_link():
+    follower = WritingFollower()
+    path = follower.path
+    follower.node.last_index = 0
+    path.group_commit.answered(10, 0, 0)
+    follower.write()
+    assert (follower.forwarded_to(), path.awaits_more) == ([], True)
+    path.led_by(0)
+    assert (follower.forwarded_to(), path.awaits_more, path.awaits_link) == ([], False, False)

@@ -2,6 +2,7 @@
 
 import random
 import tracemalloc
+import weakref
 
 import pytest
 
@@ -166,3 +167,15 @@ def test_many_watchers_that_come_and_go_leave_nothing(paths):
             table.sweep(1000)
 
     twice(WatchTable(), episode, may_differ={"_numbered": "a counter"})
+
+
+def test_a_dropped_watcher_is_freed_before_its_watches_are_swept():
+    def watcher():
+        """Stands for a connection."""
+
+    table, left = WatchTable(), weakref.ref(watcher)
+    for number in range(10_000):
+        table.add(watcher, b"/%d" % number, WatchKind.DATA)
+    table.drop(watcher)
+    del watcher
+    assert (table.needs_sweep, left()) == (True, None)
