@@ -215,3 +215,15 @@ def test_a_vote_of_the_last_epoch_that_is_flushed_late_does_not_hide_the_new_win
     for peer in one.peers:
         one.hear(peer, m.Vote(LATER, 1, peer, (prefix(begun), prefix(offered))))
     assert one.applied[-1] == offered
+
+
+def test_a_missed_offer_gets_one_vote_though_the_voter_joins_its_window_twice():
+    one = voter()
+    one.hear(3, m.Offer(FIRST, 2, b"early"))
+    open_window(one, 2)
+    assert [vote.payload for vote in one.node._journal.voted] == [b"early"]
+    entries = entries_after(one.first, FIRST, b"early", *[b"later"] * 2 * VOTES_MAX)
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    assert not one.node.can_offer
+    open_window(one, 2)
+    assert (one.node.can_offer, list(one.node._journal.voted)) == (True, [])

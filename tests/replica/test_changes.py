@@ -366,7 +366,7 @@ def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lo
     sent, answered, handed_back = changes.take()
     changes.replied(ChangeReply(answered.token, 9, 0, b""))
     changes.replied(ChangeReply(handed_back.token, 0, ConnectionLoss.code, b""))
-    assert changes.passed(8) == []
+    assert (changes.passed(8), changes.are_new) == ([], False)
     changes.lose()
     assert [client.is_cut for client in clients] == [True, True, False]
     changes.replied(ChangeReply(sent.token, 0, ConnectionLoss.code, b""))  # too late for a retry

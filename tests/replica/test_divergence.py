@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+import attrs
 import pytest
 
 from coord.replica.divergence import (
@@ -204,3 +205,19 @@ def test_a_reload_forgets_a_snapshot_that_was_discarded_or_installed(is_trusted)
     replica.last = replica.flushed = 9
     assert reload.tick(0, 2, is_receiving=False) is None
     assert replica.discarded == ([] if is_trusted else ["tree-8"])
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_a_replica_with_another_state_is_not_blamed_for_its_last_one(ensemble, has_restarted):
+    """Its next report may be of an entry whose digest the leader no longer has."""
+    leader, (wrong, right) = ensemble[ensemble.leader].replica, ensemble.followers
+    sessions, now_ms = leader.sessions, leader.now_ms
+    own = sessions.take_report(leader.machine, now_ms, 0)
+    sessions.reported(right, own, now_ms)
+    assert sessions.reported(wrong, attrs.evolve(own, digest=1), now_ms).differs_at == own.index
+    if has_restarted:
+        sessions.link_renewed(wrong)
+    else:
+        sessions.reported(wrong, attrs.evolve(own, index=0), now_ms)
+    sessions.installed(own.index)  # the leader has no digests now
+    assert sessions.reported(wrong, own, now_ms).differs_at == 0

@@ -133,3 +133,10 @@ def test_the_events_of_a_small_group_count_as_those_of_32_watchers(client):
     for is_behind in False, True:
         fan_out.tell([group], 1, b"/a", 1, OPEN_ACL)
         assert fan_out.is_behind == is_behind
+
+
+def test_a_watcher_follows_a_feed_once_however_many_events_wait(served, client):
+    crowd = [watch_all(served.attached()) for _ in range(20)]
+    create_many(client, "/n", 5)
+    served.commit()
+    assert {len(each.connection.feeds) for each in crowd} == {1}

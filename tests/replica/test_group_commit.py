@@ -52,6 +52,10 @@ def test_a_wait_that_paid_makes_the_next_ones_likely_again():
     assert batching.suffices(9, 30)
     batching.answered(10, 0, 40)
     assert not batching.suffices(1, 40)
+    assert batching.suffices(1, 50)  # in vain again: the pause lasts one entry, as the first did
+    for now_ms, is_paused in (60, True), (70, False):
+        batching.answered(10, 0, now_ms)
+        assert batching.suffices(1, now_ms) is is_paused
 
 
 @pytest.mark.parametrize(

@@ -226,11 +226,17 @@ def test_replies_that_the_socket_has_taken_count_no_longer(served, client, other
     assert (other.is_cut, client.is_cut) == (True, False)
 
 
-def test_a_closed_connection_keeps_none_of_its_requests(served, client):
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_closed_or_cut_connection_keeps_no_request_and_no_reply(served, client, is_cut):
     connection = client.connection
+    client.get("/")
     client.create("/a")
     client.sync()
     client.get("/a")
     assert (len(connection.queue), len(connection.parked)) == (2, 1)
-    served.clients.closed(connection)
-    assert (len(connection.queue), len(connection.parked), connection.parking) == (0, 0, False)
+    if is_cut:
+        connection.abort()
+    else:
+        served.clients.closed(connection)
+        assert not served.clients.back_pressure.are_due
+    assert (len(connection.queue), len(connection.parked), client.xids()) == (0, 0, [])

@@ -391,3 +391,14 @@ def test_lists_that_have_waited_behind_writes_are_all_answered_though_they_are_m
     served.commit()
     finish(served)
     assert [client.xids() for client in clients] == expected
+
+
+def test_a_client_that_is_cut_during_a_long_reply_leaves_nothing_held(served, client, store):
+    client.exists("/event", watch=True)
+    children(client)
+    served.attached().create("/event")
+    served.commit()
+    assert len(client.connection.held) == 2
+    client.connection.abort()
+    finish(served)
+    assert (len(client.connection.held), client.xids(), store.open_listings) == (0, [], [])

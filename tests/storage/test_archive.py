@@ -344,6 +344,8 @@ def test_a_follower_that_restarts_knows_how_much_has_come_since_the_backup(follo
     before = followed.archive.log_bytes
     followed.fall()
     assert 0 < before / 2 < followed.archive.log_bytes <= before
+    followed.back_up()
+    assert followed.archive.log_bytes == 0
 
 
 def test_a_stretch_ends_with_its_last_write_although_a_clock_was_ahead_before(followed):

@@ -291,3 +291,11 @@ def test_an_end_that_lets_go_keeps_nothing_of_an_incomplete_request():
     assert (server.unfinished_bytes, server.wanted_bytes) == (50, 104)
     server.let_go()
     assert (server.unfinished_bytes, server.wanted_bytes) == (0, 0)
+
+
+def test_an_end_that_is_let_go_keeps_no_part_of_a_greeting():
+    server = connection.ServerConnection()
+    server.receive(b"\0\0")
+    assert server.kept_bytes == 2
+    server.let_go()
+    assert server.kept_bytes == 0
