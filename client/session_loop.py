@@ -1,8 +1,8 @@
 """Keeps a session alive: connects, resumes it, and opens a new one after an expiry.
 
 With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
-local session that proves nothing. The search goes on, and all requests move to the first server
-that gives a real session.
+local session, which can hold no lock. The search goes on, and all requests move to the first
+server that gives a real session.
 """
 
 import math
@@ -389,11 +389,14 @@ class SessionLoop:
             await self.room()
             return
         away = Away(f"no connection within {seconds:g} s: {self.servers.why}")
-        self._fail(away)  # for the requests of a shared client, which wait already
+        self._fail(away)  # other threads or tasks may have queued requests already
         raise copy(away)
 
     async def attached(self) -> Session:
-        """Return the session once it is attached and has no holds of an earlier client."""
+        """Return the session once it is attached.
+
+        A session that another client exported may still own that client's locks: wait for `own`.
+        """
         self.check_use()
         while True:
             session = (await self.room()).session
@@ -410,8 +413,8 @@ class SessionLoop:
         """Refuse new requests, finish the waiting ones and close the session, within a time limit.
 
         After `close_timeout` the requests fail, and the session is left to expire. A task that
-        outlives the block loses its holds. If its body does not end in time, the session is also
-        left to expire, so that no other holder enters early. In a fork this does nothing.
+        still holds a lock loses it. If that task does not stop in time, the session is also left to
+        expire, so that no other holder enters early. In a fork this does nothing.
 
         finish: waits for the cleanups that must run before requests are refused.
         """
@@ -560,7 +563,7 @@ class SessionLoop:
         self.session = session
         session.detached = trio.Event()
         if self._connection is not None:
-            self._connection.drop("there is a server with its ensemble")
+            self._connection.drop("a server with a quorum was found")
             self.watches.interrupt(self._connection.heard_at)
         self._install(connection)
 

@@ -15,8 +15,8 @@ from coord.quorums.decisions import (
     DecisionTable,
     QuorumTable,
     Registers,
-    allowed_values,
     decided,
+    verdict,
 )
 from coord.quorums.expression import replicas_of
 from coord.quorums.grammar import Tokens, read_expression
@@ -117,11 +117,11 @@ def outcome(table: DecisionTable) -> str:
         return f"{' and '.join(values)} are decided: a rule was broken"
     if values:
         return f"decided: {values[0]}"
-    allowed = allowed_values(table, len(table))
-    if allowed is None:
+    found = verdict(table, len(table))
+    if found.is_free:
         return "nothing is decided, and nothing can be: any value may be written next"
-    if allowed:
-        return f"only {' or '.join(allowed)} can be decided: it may be written next"
+    if found.values:
+        return f"only {' or '.join(found.values)} can be decided: it may be written next"
     return "more than one value can still be decided: nothing may be written before more is read"
 
 

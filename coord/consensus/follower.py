@@ -11,8 +11,8 @@ F3. A follower sends a promise or an acknowledgement only when the disk holds wh
 F4. While the promised epoch's owner is a candidate, the log stays as the promise described it. Only
     a repair or a snapshot that was already under way may change it.
 F5. A follower refuses a pre-vote while it hears a leader, and stands only after it has won one.
-F6. A follower does not stand while it abstains or owes entries (`repair`). Neither does a new disk,
-    until the configuration that admits it is known to be committed.
+F6. A follower does not stand while its tree is damaged (it *abstains*) or it owes entries
+    (`repair`). Neither does a new disk, until it knows that its admission is committed.
 F7. The leader tells how far its own disk is (`Ack`). If that disk and the follower's are a
     replication quorum, the follower commits by itself once the leader is established. Its clients
     then wait for two messages between replicas instead of four.
@@ -258,11 +258,11 @@ class FollowerRole(Role):
         return self._hold_pre_vote(0 if self._pre_vote is None else self._pre_vote.message.succeeds)
 
     def forgive_pause(self) -> None:
-        """Allow two heartbeat intervals for the messages that arrived during the pause."""
+        """After this process was stalled, allow two heartbeat intervals to read what arrived."""
         grace_ms = 2 * self._node.settings.heartbeat_ms
         self.deadline_ms = max(self.deadline_ms, self._node.now_ms + grace_ms)
 
-    def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002 - its replies tell
+    def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002
         """Ask a voter that was out of reach."""
         if self._pre_vote is not None:
             self._pre_vote.send_to(peer)
@@ -297,8 +297,8 @@ class FollowerRole(Role):
     def _is_ahead(self, snapshot: InstalledSnapshot) -> bool:
         """Tell whether a snapshot that the adopted log lacks was committed in a later epoch.
 
-        An adopted log agrees with all that earlier epochs committed. But a replica that needs a new
-        tree may get it from a former leader, which by now follows a later one.
+        An adopted log agrees with all that earlier epochs committed. But a replica with a damaged
+        tree may get a snapshot from its former leader, which by now follows a later one.
         """
         is_later = snapshot.epoch > self.epoch or snapshot.index <= self._log.last.index
         return self._is_adopted and is_later

@@ -122,16 +122,28 @@ def client_table(
     return table
 
 
-def allowed_values(table: DecisionTable, register: int) -> list[str] | None:
-    """Return the values that a client with this table may write into a register set (D4).
+@frozen
+class Verdict:
+    """The values that the earlier register sets allow a client to write (D4)."""
 
-    None means any value. An empty list means that the client must read more first.
-    """
+    is_free: bool
+    """Any value is allowed."""
+    values: tuple[str, ...] = ()
+    """Otherwise one of these. If there is none, the client must read more first."""
+
+    def allows(self, value: str) -> bool:
+        """Tell whether this value may be written."""
+        return self.is_free or value in self.values
+
+
+def verdict(table: DecisionTable, register: int) -> Verdict:
+    """Return what a client with this table may write into a register set."""
     before = [decision for row in table[:register] for decision in row.values()]
     if all(decision.kind is Outcome.NO for decision in before):
-        return None
+        return Verdict(is_free=True)
     values = sorted({decision.value for decision in before} - {""})
-    return [value for value in values if all(item.allows(value) for item in before)]
+    allowed = [value for value in values if all(item.allows(value) for item in before)]
+    return Verdict(is_free=False, values=tuple(allowed))
 
 
 def decided(table: DecisionTable) -> tuple[str, ...]:

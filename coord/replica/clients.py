@@ -7,8 +7,8 @@ Rules (the code refers to their numbers):
    because reads in between must not see them. Pings, events and auth replies may overtake.
 2. Applying an operation sends its watch events, then its reply, then the replies to the reads that
    are queued behind it. Only then is the next operation applied.
-3. A connection gets its session once this replica has applied its ATTACH; until then its requests
-   are kept. So a client never sees an older state than it saw at another replica.
+3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
+   applied it. So a client never sees an older state than it saw at another replica.
 4. Every queue is bounded: see `connections`, `back_pressure` and `memory`.
 5. A client that was silent for its whole timeout is cut off, not answered: its session may be about
    to expire, and a reply would claim that it lives. The session survives if the client resumes it
@@ -133,7 +133,7 @@ class Clients(Audience):
         """When a client last sent a request other than a ping."""
         self.latency = Latency()
         self.deletions: deque[tuple[bytes, int, int]] = deque(maxlen=limits.deletions_kept)
-        """Path, zxid and time of the newest deletes, by which the console dates holds."""
+        """Path, zxid and time of the newest deletes, which tell when a lock changed hands."""
         self._keeps_deletions = limits.deletions_kept > 0
         self._received_count = self._sent_count = 0
         """Requests and replies that no open connection counts any more."""
@@ -423,7 +423,8 @@ class Clients(Audience):
         if is_reconfigured:
             body = self._whole_answer(connection, GET_DATA, READ_CONFIGURATION)
         self._log_audit(request, self.machine.zxid, error, body)
-        # A replica that was removed cannot delay the reply: it is about to end.
+        # Curator expects the event of a reconfig well before the reply, so the reply is delayed.
+        # A replica that was removed answers at once: it is about to end.
         if is_reconfigured and b"server.%d=" % self.origin.replica in body:
             self.pending_changes.delay(request, body, self.now_ms)
         else:
@@ -455,7 +456,7 @@ class Clients(Audience):
         return self._asked_ms == self.now_ms or bool(self.origin.pending) or self.are_waiting
 
     def tick(self) -> None:
-        """Admit the clients that had to wait, end pauses, and close overdue connections."""
+        """Admit waiting clients, send delayed replies, and close overdue connections."""
         now_ms = self.now_ms
         for connection, greeting in self.admission.tick(self.machine, self.connections, now_ms):
             if self.admission.admit(connection, greeting, self.machine, now_ms):
@@ -476,7 +477,7 @@ class Clients(Audience):
         has_lease = self.lease.holds(now_ms)
         if has_lease and now_ms < self._next_check_ms:
             return
-        # Every connection must learn at once that the lease is lost, and that it is back.
+        # Each connection times how long the lease has been lost, so skip no tick without a lease.
         self._next_check_ms = now_ms + len(self.connections) // CHECKS_PER_MS if has_lease else 0
         for connection in list(self.connections):
             if not connection.is_overdue(now_ms, has_lease=has_lease):

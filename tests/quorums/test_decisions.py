@@ -6,13 +6,7 @@ text: register sets apart by "/", what each server holds by blanks, what each qu
 
 import pytest
 
-from coord.quorums.decisions import (
-    QuorumTable,
-    allowed_values,
-    client_table,
-    decided,
-    decision_table,
-)
+from coord.quorums.decisions import QuorumTable, client_table, decided, decision_table, verdict
 from coord.quorums.expression import mask_of
 
 
@@ -101,5 +95,5 @@ def test_what_a_client_concludes_and_may_write(shape, owned, read, table, writes
     found = client_table(contents(read), quorum_table(shape), frozenset(map(int, owned)))
     assert shown(found) == table
     for register, expected in writes.items():
-        allowed = allowed_values(found, register)
-        assert ("free" if allowed is None else "".join(allowed)) == expected, register
+        allowed = verdict(found, register)
+        assert ("free" if allowed.is_free else "".join(allowed.values)) == expected, register

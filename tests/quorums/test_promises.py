@@ -4,7 +4,7 @@ import random
 from functools import lru_cache
 from itertools import combinations, product
 
-from coord.quorums.decisions import NIL, QuorumTable, allowed_values, client_table, decided
+from coord.quorums.decisions import NIL, QuorumTable, client_table, decided, verdict
 from coord.quorums.expression import mask_of
 
 Report = tuple[int, str] | None
@@ -68,9 +68,9 @@ def check(count, epoch, reports, quorums):
         return False
     states = [told(number, reports) for number in range(epoch)]
     table = client_table(states, quorums, frozenset(range(epoch)))
-    found = allowed_values(table, epoch)
+    found = verdict(table, epoch)
     for value in "AB":
-        if found is None or value in found:
+        if found.allows(value):
             assert possible <= {value}, (reports, found, possible)
         elif not decided(table):  # who sees a decision needs no proposal
             assert not possible <= {value}, (reports, found, possible)

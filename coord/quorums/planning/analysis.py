@@ -5,13 +5,15 @@ from math import ceil
 import attrs
 
 from coord.quorums.expression import Expression, count_of
-from coord.quorums.planning.classes import Classes, State, ways
+from coord.quorums.planning.classes import Classes, State, TooLargeError, ways
 from coord.quorums.planning.downtime import share_without_service
 from coord.quorums.planning.latency import Delays, client_waits, measured_waits, random_waits
 from coord.quorums.planning.load import load
 from coord.quorums.system import QuorumSystem
 
 MINUTES_A_YEAR = 365.25 * 24 * 60
+
+__all__ = ["Analysis", "Assumptions", "Side", "TooLargeError", "analyse"]
 
 
 @attrs.frozen
