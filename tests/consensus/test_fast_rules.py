@@ -227,3 +227,13 @@ def test_a_missed_offer_gets_one_vote_though_the_voter_joins_its_window_twice():
     assert not one.node.can_offer
     open_window(one, 2)
     assert (one.node.can_offer, list(one.node._journal.voted)) == (True, [])
+
+
+def test_lost_votes_are_forgotten_once_the_log_has_grown_past_them():
+    one = voter()
+    one.hear(3, m.Offer(FIRST, 1, b"lost"))
+    one.disk.entries.pop()
+    one.restart()
+    entries = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    assert (one.disk.hard.reach.index, one.disk.hard.votes.behind.index) == (3, 0)

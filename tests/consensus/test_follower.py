@@ -178,3 +178,19 @@ def test_a_follower_grants_pre_votes_as_soon_as_the_leaders_connection_is_lost()
     one.node.disconnected(2)
     one.hear(3, m.PreVote(ENSEMBLE, 3, 2, False, 0))
     assert [reply.granted for _, reply in one.take(m.PreVoteReply)] == [False, True]
+
+
+def test_a_follower_acknowledges_a_snapshot_without_being_asked():
+    one = ScriptedNode()
+    one.heartbeat()
+    one.node.snapshot_received(snapshot_at(one, entries_after(one.first, FIRST, b"2", b"3")[1]))
+    one.run()
+    assert one.take(m.Ack) == [(2, m.Ack(FIRST, 1, 3, 3))]
+
+
+def test_a_follower_knows_no_leader_once_it_holds_a_pre_vote():
+    one = ScriptedNode()
+    one.heartbeat()
+    assert one.node.leader == 2
+    one.pre_vote()
+    assert one.node.leader is None

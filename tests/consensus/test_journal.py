@@ -354,3 +354,10 @@ def test_a_configuration_brings_its_predecessor_along():
     assert [known.has_named(replica) for replica in (2, 3, 4)] == [True, True, False]
     known.truncate(after=4, commit_index=4)
     assert known.in_force == (CONFIGURATION,)
+
+
+def test_nothing_is_in_force_once_the_founding_entry_is_truncated():
+    configurations = ConfigurationLog([CONFIGURATION], 0)
+    assert configurations.in_force == (CONFIGURATION,)
+    configurations.truncate(0, 0)
+    assert (configurations.in_force, configurations.newest_index) == ((), 0)

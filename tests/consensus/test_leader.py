@@ -9,7 +9,7 @@ from coord.consensus.epochs import make_epoch
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.replication import Progress
 from coord.consensus.settings import Limits
-from tests.consensus.scripted import FIRST, ScriptedNode, prefix
+from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix
 
 
 def propose(one: ScriptedNode, size: int = 0) -> int:
@@ -216,3 +216,21 @@ def test_each_refusal_makes_the_leader_hold_one_pre_vote():
         one.hear(3, m.Refusal(one.node.epoch, make_epoch(9, 3)))
         one.wait(500, [2])
         assert [peer for peer, _ in one.take(m.PreVote)] == [2, 3]
+
+
+def test_the_answer_to_a_heartbeat_says_nothing_of_a_flow_that_began_after_it():
+    progress = Progress(2, in_flight_max=100)
+    progress.begin(after=5, current_round=1)
+    progress.mark(2)
+    progress.begin(after=3, current_round=2)
+    assert progress.needs_first_send
+    progress.sent(9, 10)
+    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
+    assert (progress.next, progress.in_flight_bytes) == (10, 10)
+
+
+def test_reads_fail_when_the_leader_is_deposed():
+    one = ScriptedNode().lead()
+    one.node.barrier(7)
+    one.hear(3, m.Heartbeat(ENSEMBLE, make_epoch(9, 3), 1, 0, 2, 1, True, 3, 2))
+    assert (one.confirmed, one.failed) == ([], [7])

@@ -363,6 +363,7 @@ def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lo
     changes, clients = PendingChanges(), [served.attached() for _ in range(3)]
     for client in clients:
         changes.add(InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0), b"")
+    assert changes.are_new
     sent, answered, handed_back = changes.take()
     changes.replied(ChangeReply(answered.token, 9, 0, b""))
     changes.replied(ChangeReply(handed_back.token, 0, ConnectionLoss.code, b""))
@@ -477,3 +478,19 @@ def test_a_member_has_caught_up_while_it_answers_and_lacks_at_most_1000_entries(
     assert changes._disks() == {2: 2}
     changes._note_disks(contact_ms + 1001)
     assert changes._disks() == {}
+
+
+def test_a_change_that_waited_at_a_leader_is_not_made_when_that_replica_leads_again(ensemble):
+    leader, successor = ensemble.leader, ensemble.followers[0]
+    replica, client = ensemble[leader].replica, superuser(ensemble, successor)
+    replica.changes.answers = lambda *_: iter(())  # as behind another change
+    client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.run(50)
+    ensemble.node(leader).resign(successor)
+    ensemble.until(lambda: ensemble.leader == successor)
+    del replica.changes.answers
+    ensemble.run(500)
+    ensemble.node(successor).resign(leader)
+    ensemble.until(lambda: ensemble.leader == leader)
+    ensemble.run(500)
+    assert (client.is_cut, ensemble.node(leader).configuration.member(4)) == (True, None)

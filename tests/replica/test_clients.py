@@ -435,3 +435,9 @@ def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(se
     served.commit()
     served.clients.go_on()
     assert not client.connection.paused
+
+
+def test_a_session_that_has_moved_away_is_no_longer_connected_here(served, client):
+    activity, connection = served.clients.activity, client.connection
+    activity.attach(connection.session_id, connection.attachment + 1)
+    assert (client.is_cut, activity.connections) == (True, {})

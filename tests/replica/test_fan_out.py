@@ -140,3 +140,5 @@ def test_a_watcher_follows_a_feed_once_however_many_events_wait(served, client):
     create_many(client, "/n", 5)
     served.commit()
     assert {len(each.connection.feeds) for each in crowd} == {1}
+    crowd[0].connection.abort()
+    assert crowd[0].connection.feeds == []

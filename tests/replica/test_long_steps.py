@@ -198,3 +198,14 @@ def test_a_restarted_replica_applies_its_whole_committed_log_in_its_first_round(
     life = ensemble[restarted]
     life.round([])
     assert life.replica.applied.index == life.replica.node.commit_index > 10
+
+
+def test_a_finished_count_makes_way_for_the_next_one():
+    origin = Origin(1, 1)
+    steps = LongSteps(origin)
+    machine = SimpleNamespace(counting=lambda: iter([(b"/a", 1, 2, 3)]))
+    for number in (1, 2):
+        for _ in range(3):
+            steps.count(machine)
+        assert (len(origin.pending), steps.counting) == (1, None)
+        origin.resolve(1, number)

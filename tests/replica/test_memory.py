@@ -239,4 +239,5 @@ def test_a_closed_or_cut_connection_keeps_no_request_and_no_reply(served, client
     else:
         served.clients.closed(connection)
         assert not served.clients.back_pressure.are_due
+        assert connection.caller.watcher is None, "a cycle would wait for the garbage collector"
     assert (len(connection.queue), len(connection.parked), client.xids()) == (0, 0, [])

@@ -401,4 +401,5 @@ def test_a_client_that_is_cut_during_a_long_reply_leaves_nothing_held(served, cl
     assert len(client.connection.held) == 2
     client.connection.abort()
     finish(served)
-    assert (len(client.connection.held), client.xids(), store.open_listings) == (0, [], [])
+    assert (len(client.connection.held), client.connection.held_bytes) == (0, 0)
+    assert (client.xids(), store.open_listings) == ([], [])

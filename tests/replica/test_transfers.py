@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
+from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.log import LogPosition
 from coord.replica import transfers as module
 from coord.replica.messages import SnapshotAnswer, SnapshotChunk, SnapshotOffer, decode
@@ -382,3 +383,15 @@ def test_a_peer_whose_link_is_back_has_the_full_time_again(transfers):
     for now_ms in (1, 1 + module.STANDSTILL_MS_MAX):
         transfers.tick(now_ms, is_filling=True)
     assert transfers.lowest_index == 100
+
+
+def test_a_snapshot_that_comes_too_late_is_removed_from_the_disk(ensemble):
+    number = ensemble.followers[0]
+    node, disk = ensemble.node(number), ensemble.hosts[number].disk
+    disk.images["late"] = disk.images[disk.tree]
+    at = ensemble[number].replica.applied
+    node.snapshot_received(
+        InstalledSnapshot(at.index, at.epoch, at.chain, "late", node.configuration)
+    )
+    ensemble.run(100)
+    assert "late" not in disk.images

@@ -164,3 +164,11 @@ def test_an_offline_command_scrubs_to_the_end(path, monkeypatch):
     with closing(opened(path)) as tree:
         finish_checkpoint(tree)
         assert tree.file.scrub is None
+
+
+def test_few_branch_pages_are_kept_in_memory(path, monkeypatch):
+    monkeypatch.setattr("coord.storage.pages._BRANCHES_MAX", 1)
+    with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
+        scrub.look_at_all(b"nodes")
+        scrub.look_at_all(b"rows")
+        assert len(scrub._branches) == 1

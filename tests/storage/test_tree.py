@@ -312,3 +312,13 @@ def test_a_replaced_value_counts_once_in_the_size_of_a_memtable():
         memtable.change_row(Table.ORIGINS, b"row", bytes(100))
         sizes.add(memtable.size)
     assert len(sizes) == 1
+
+
+def test_each_generation_of_the_cache_has_half_of_its_bytes():
+    cache, sizes = RecordCache(2000), []
+    for number in range(100, 200):
+        cache.add(b"/%d" % number, b"x")
+        sizes.append(len(cache.young))
+    period = sizes.index(0) + 1
+    assert period > 1
+    assert sizes[period:] == sizes[:-period]
