@@ -220,3 +220,12 @@ def test_it_neither_asks_nor_leads_before_its_own_promise_is_durable():
     one.disk_works = True
     one.run()
     assert one.node.role is RoleName.LEADER
+
+
+def test_a_fetch_that_gets_no_answer_is_sent_again():
+    candidate, core = standing()
+    candidate.receive(2, promise(2, HELD, 12))
+    candidate.receive(3, promise(3, HELD, 9))
+    core.now_ms = candidate.deadline_ms
+    assert candidate.tick() is None
+    assert [peer for peer, sent in core.effects.send if isinstance(sent, Fetch)] == [2, 2]

@@ -234,3 +234,12 @@ def test_reads_fail_when_the_leader_is_deposed():
     one.node.barrier(7)
     one.hear(3, m.Heartbeat(ENSEMBLE, make_epoch(9, 3), 1, 0, 2, 1, True, 3, 2))
     assert (one.confirmed, one.failed) == ([], [7])
+
+
+def test_entries_that_were_lost_on_the_way_leave_room_to_send_them_again():
+    progress = Progress(2, in_flight_max=100)
+    progress.begin(after=5, current_round=1)
+    progress.sent(9, 100)
+    progress.mark(2)
+    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, 5, 5))
+    assert (progress.next, progress.has_room) == (6, True)

@@ -395,3 +395,13 @@ def test_a_link_is_busy_just_beyond_its_backlog_and_gets_no_offer_beyond_a_longe
         transport.unsent_bytes = OFFERED_BYTES_MAX + excess
         links.send_all(effects)
     assert transport.sent == [offer, ack, ack]
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "is_untried", "is_told"),
+    [(0, 77, True, True), (0, 0, True, False), (0, 77, False, False), (77, 77, True, False)],
+)
+def test_an_empty_replica_says_that_it_founds_no_second_ensemble(here, there, is_untried, is_told):
+    met = Meeting(ensemble=here, is_untried=is_untried)
+    assert met.accept(hello(2, 1, there)) is not None
+    assert ["has the data of an ensemble" in line for line in met.lines] == [True] * is_told

@@ -116,6 +116,7 @@ def test_zxids_and_so_fencing_tokens_go_on_above_all_that_were_given(replica, ne
 def test_a_whole_backup_is_restored_into_an_empty_folder_and_nothing_else(backup, tmp_path):
     with pytest.raises(BackupError):
         restored(tmp_path, backup[:-1])
+    assert [path.name for path in (tmp_path / "new").glob("tree.*")] == ["tree.1"]
     restored(tmp_path, backup)
     with pytest.raises(DataFolderError, match="is not empty"):
         restored(tmp_path, backup)

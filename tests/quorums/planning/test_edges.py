@@ -15,3 +15,9 @@ def test_a_follower_that_counts_commits_waits_for_the_slower_of_the_two_disks():
 
 def test_reads_stop_without_a_replication_quorum_even_if_no_election_is_possible():
     assert not look_ahead(parse("simple L=3 R=2", (1, 2, 3)), down=(2, 3)).now.reads
+
+
+@pytest.mark.parametrize("rows", [(), ((0.0, 1.0),), ((0.0, 1.0), (1.0,))])
+def test_delays_are_a_square_of_at_least_one_row(rows):
+    with pytest.raises(ValueError, match="rows of delays must be as long as there are rows"):
+        Delays(rows)
