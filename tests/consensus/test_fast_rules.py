@@ -8,6 +8,7 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.fast_forced import Word, promised_words
 from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
+from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 LATER = make_epoch(5, 3)
@@ -237,3 +238,16 @@ def test_lost_votes_are_forgotten_once_the_log_has_grown_past_them():
     entries = entries_after(one.first, FIRST, b"2", b"3")
     one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
     assert (one.disk.hard.reach.index, one.disk.hard.votes.behind.index) == (3, 0)
+
+
+def test_a_leader_whose_disk_is_far_behind_opens_no_window():
+    one = ScriptedNode(3, "simple L=3 R=2 F=2", limits=Limits(in_flight=100)).lead()
+    one.disk_works = False
+    one.node.propose(bytes(1000))
+    one.wait(200, one.peers)
+    one.node.allow_windows()
+    one.wait(200, one.peers)
+    assert (one.node.commit_index, one.take(m.OpenWindow)) == (one.last.index, [])
+    one.disk_works = True
+    one.wait(200, one.peers)
+    assert one.node.window == 1

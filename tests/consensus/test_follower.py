@@ -194,3 +194,25 @@ def test_a_follower_knows_no_leader_once_it_holds_a_pre_vote():
     assert one.node.leader == 2
     one.pre_vote()
     assert one.node.leader is None
+
+
+def test_a_snapshots_last_entry_counts_as_stored_once_it_is_committed_and_durable():
+    one = ScriptedNode()
+    one.heartbeat()
+    second, third = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, (second,)))
+    assert not one.node.has_stored(snapshot_at(one, second))
+    one.disk_works = False
+    one.hear(2, m.Propose(FIRST, 1, prefix(second), 3, (third,)))
+    stored = [one.node.has_stored(snapshot_at(one, entry)) for entry in (second, third)]
+    assert (one.node.commit_index, stored) == (3, [True, False])
+
+
+def test_a_replica_asks_for_its_lost_entries_until_it_has_them():
+    one = ScriptedNode()
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
+    one.disk.entries.pop()
+    one.restart()
+    for _ in range(2):
+        one.wait(2 * one.settings.heartbeat_ms)
+        assert [peer for peer, _ in one.take(m.Lost)] == [2, 3]

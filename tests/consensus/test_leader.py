@@ -216,6 +216,7 @@ def test_each_refusal_makes_the_leader_hold_one_pre_vote():
         one.hear(3, m.Refusal(one.node.epoch, make_epoch(9, 3)))
         one.wait(500, [2])
         assert [peer for peer, _ in one.take(m.PreVote)] == [2, 3]
+        assert one.node.established, "it stands only when the pre-vote is won"
 
 
 def test_the_answer_to_a_heartbeat_says_nothing_of_a_flow_that_began_after_it():
@@ -243,3 +244,13 @@ def test_entries_that_were_lost_on_the_way_leave_room_to_send_them_again():
     progress.mark(2)
     progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, 5, 5))
     assert (progress.next, progress.has_room) == (6, True)
+
+
+def test_a_leader_that_was_removed_has_left_only_when_it_no_longer_leads():
+    one = ScriptedNode().lead()
+    one.node.change(attrs.evolve(one.configuration, members=one.configuration.members[1:]))
+    one.wait(300, one.peers)
+    one.hear(3, m.Refusal(one.node.epoch, one.node.epoch))
+    assert (one.node.has_stable_members, one.node.has_left) == (True, False)
+    one.hear(3, m.Refusal(one.node.epoch, make_epoch(9, 3)))
+    assert one.node.has_left

@@ -189,3 +189,10 @@ def test_from_level_8_on_only_the_first_kibibyte_of_the_limits_counts(level, siz
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=level))
     shell.run(limited("countHardLimit=2".rjust(size, ",")))
     assert shell.run("create /a/c") == answer
+
+
+@pytest.mark.parametrize("limits", ["count=2", "count=2,countHardLimit=-1"])
+def test_a_soft_limit_is_reported_where_there_is_no_hard_one(limits):
+    shell = MachineShell()
+    assert shell.run(f"{limited(limits)}; create /a/c") == "/a/c"
+    assert ("over quota", "/a", "znodes", 2) in shell.server.audience.heard

@@ -494,3 +494,12 @@ def test_a_change_that_waited_at_a_leader_is_not_made_when_that_replica_leads_ag
     ensemble.until(lambda: ensemble.leader == leader)
     ensemble.run(500)
     assert (client.is_cut, ensemble.node(leader).configuration.member(4)) == (True, None)
+
+
+def test_members_that_name_the_same_address_are_not_moved_to_it(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    before = leader.node.configuration
+    for member in ensemble.followers:
+        leader.changes.placed(member, MemberAddresses("shared:1", ""))
+    ensemble.run(2000)
+    assert leader.node.configuration == before

@@ -5,9 +5,11 @@ from struct import unpack_from
 import attrs
 import pytest
 
-from coord.replica.local_sessions import KEEP, UPGRADE, LocalSessions
+from coord.replica.connections import InFlightRequest
+from coord.replica.local_sessions import KEEP, UPGRADE, LocalSessions, is_withdrawn
 from coord.replica.memory import BACKLOG_BYTES
 from coord.replica.origin import Origin
+from coord.state.sessions import LOCAL_IDS
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
@@ -250,3 +252,12 @@ def test_none_begins_while_the_pending_writes_are_far_over_their_limit(local):
     local.clients.origin.pending_bytes -= 1
     local.pass_time(10)
     assert client.welcome().session_id
+
+
+@pytest.mark.parametrize(("attachment", "expected"), [(0, True), (1, True), (2, False)])
+def test_writes_are_withdrawn_only_on_the_connection_where_a_local_session_began(
+    client, attachment, expected
+):
+    connection = client.connection
+    connection.session_id, connection.attachment = LOCAL_IDS.start + 1, attachment
+    assert is_withdrawn(InFlightRequest(connection, 1, OpCode.CREATE, 0, 0)) is expected

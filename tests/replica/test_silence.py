@@ -107,3 +107,11 @@ def test_a_link_is_idle_again_once_the_peer_has_answered():
     watched.link.hear(0)
     watched.wait(60_000)
     assert (watched.sent, watched.silent_at) == ([Ping()], [])
+
+
+def test_an_older_release_gets_no_pong_for_a_long_frame():
+    watched = Watched(level=EIGHTH_RULES - 1, serves=False)
+    for _ in range(20):
+        watched.link.is_arriving = True
+        watched.wait(TICK_MS)
+    assert (watched.sent, watched.silent_at) == ([], [])

@@ -395,3 +395,21 @@ def test_a_snapshot_that_comes_too_late_is_removed_from_the_disk(ensemble):
     )
     ensemble.run(100)
     assert "late" not in disk.images
+
+
+def test_a_stalled_transfer_gives_way_to_a_new_one(transfers, leader):
+    transfers.send(PEER, 1)
+    for now_ms in (1, 2 + module.STANDSTILL_MS_MAX):
+        transfers.tick(now_ms)
+    assert transfers.lowest_index is None
+    leader.flushed = 200
+    transfers.send(PEER, 1)
+    assert transfers.lowest_index == 200
+
+
+def test_a_transfer_whose_link_is_lost_is_neither_resumed_nor_ended_by_another_sender(leader):
+    receiver = Receiver(leader)
+    receiver.hear(1, OFFER)
+    receiver.transfers.peer_lost(1)
+    receiver.hear(3, attrs.evolve(OFFER, first=1), OFFER)
+    assert (receiver.transfers.is_receiving, receiver.abandoned) == (False, 0)

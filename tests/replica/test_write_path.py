@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from coord.operations.sessions import ExpireRequest, Internal
+from coord.replica.messages import Forward
 from coord.replica.origin import Origin
 from coord.replica.write_path import WritePath
 
@@ -63,3 +64,42 @@ def test_a_replica_without_a_leader_waits_neither_for_more_writes_nor_for_a_link
     assert (follower.forwarded_to(), path.awaits_more) == ([], True)
     path.led_by(0)
     assert (follower.forwarded_to(), path.awaits_more, path.awaits_link) == ([], False, False)
+
+
+def test_writes_count_as_lost_only_while_the_same_one_is_the_oldest():
+    follower = WritingFollower()
+    for _ in range(2):
+        follower.write()
+    assert [follower.path.are_lost(now_ms, 100) for now_ms in (0, 100)] == [False, False]
+    follower.origin.resolve(1, 1)
+    lost = [follower.path.are_lost(now_ms, 100) for now_ms in (150, 250, 251)]
+    assert lost == [False, False, True]
+
+
+def test_a_write_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):
+    leader, (home, heir) = ensemble.leader, ensemble.followers
+    client = ensemble.client(home)
+    ensemble[leader].replica._receivers[Forward] = lambda _peer, _message: None
+    xid = client.create("/a")
+    ensemble.run(10)
+    ensemble.node(leader).resign(heir)
+    ensemble.until(lambda: ensemble.leader == heir)
+    ensemble.run(200)
+    assert client.xids() == [xid]
+
+
+def test_each_entry_of_a_leader_gathers_for_its_own_time(ensemble):
+    group_commit = ensemble[ensemble.leader].replica.writes.group_commit
+    client = ensemble.client(ensemble.leader)
+    assert not group_commit.has_waited(ensemble.now_ms)
+    client.create("/a")
+    ensemble.run(100)
+    assert not group_commit.has_waited(ensemble.now_ms)
+
+
+def test_a_write_is_applied_in_the_round_that_commits_it(ensemble):
+    client, replica = ensemble.client(ensemble.leader), ensemble[ensemble.leader].replica
+    before = replica.node.commit_index
+    xid = client.create("/a")
+    ensemble.until(lambda: replica.node.commit_index > before)
+    assert (replica.is_behind, client.xids()) == (False, [xid])

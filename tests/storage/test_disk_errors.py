@@ -6,6 +6,7 @@ import os
 import lmdb
 import pytest
 
+from coord.storage import log_file
 from coord.storage.environment import DATA, Environment
 from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError, DiskFull, StorageFailed
 from coord.storage.folder import IDENTITY, DataFolder
@@ -147,3 +148,19 @@ def test_an_entry_never_overwrites_one_that_the_log_did_not_know_of(open_log):
     log._state.last_index = 2
     with pytest.raises(DamagedLog, match="holds entries above its last, 2"):
         log.stage([persist(ENTRIES[2])])
+
+
+def test_a_log_whose_flush_fails_is_unmapped_before_its_cached_pages_are_dropped(
+    tmp_path, monkeypatch
+):
+    def fail(_descriptor):
+        raise OSError(errno.EIO, "Input/output error")
+
+    (tmp_path / DATA).write_bytes(bytes(8192))
+    file, was_unmapped = log_file.LogFile(tmp_path / DATA), []
+    monkeypatch.setattr(log_file, "flush_data", fail)
+    monkeypatch.setattr(log_file, "drop_cached", lambda _: was_unmapped.append(file._data.closed))
+    with pytest.raises(OSError, match="Input/output"):
+        file.flush()
+    file.close()
+    assert was_unmapped == [True]

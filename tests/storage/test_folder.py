@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from coord.storage.errors import DataFolderError, StorageFailed
-from coord.storage.folder import FORMAT, DataFolder, identity_command
+from coord.storage.folder import FORMAT, DataFolder, identity_command, replica_of
 from coord.storage.storage import Storage
 
 
@@ -121,6 +121,8 @@ def test_a_folder_with_a_tree_and_no_identity_is_told_how_to_write_it(start, tmp
     (tmp_path / "data" / "identity.json").unlink()
     with pytest.raises(DataFolderError, match=r"identity\.json is gone.*echo '"):
         start()
+    with pytest.raises(DataFolderError, match=r"identity\.json is gone"):
+        replica_of(tmp_path / "data")
 
 
 def test_a_folder_that_is_closed_again_leaves_the_next_owners_lock_alone(tmp_path):

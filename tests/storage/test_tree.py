@@ -322,3 +322,9 @@ def test_each_generation_of_the_cache_has_half_of_its_bytes():
     period = sizes.index(0) + 1
     assert period > 1
     assert sizes[period:] == sizes[:-period]
+
+
+def test_a_row_counts_with_its_key_in_the_size_of_a_memtable():
+    memtable = Memtable()
+    memtable.change_row(Table.SESSIONS, b"k" * 1000, None)
+    assert memtable.size > 1000
