@@ -79,7 +79,6 @@ async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
 
 
 async def _owners(members: Mapping[int, str]) -> dict[str, int]:
-    """Map "IP:port" to member id, for the members whose names resolve."""
     owners: dict[str, int] = {}
 
     async def look_up(member: int) -> None:

@@ -1,4 +1,4 @@
-"""`coord backup`: take a backup, keep a followed backup, or check either."""
+"""`coord backup`: takes a backup, keeps one up to date (`--follow`), or checks either."""
 
 import json
 import sys

@@ -186,7 +186,6 @@ def _show(
 async def _write(
     zk: Client, plan: ApplyPlan, acl: Sequence[Acl] | None, settings: ClientConfig
 ) -> None:
-    """Write all edits; an error gets a note on how many were written."""
     edits = (await with_acls(zk, plan, acl)).edits
     transactions, done = [*transactions_of(edits, len(settings.hosts.chroot.encode()))], 0
     try:

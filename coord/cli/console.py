@@ -17,7 +17,7 @@ REFUSED: Final = 1
 WRONG: Final = 2
 """Wrong usage, or an argument that cannot be used."""
 UNAVAILABLE: Final = 69
-"""EX_UNAVAILABLE: no server answers, or a hold was lost."""
+"""EX_UNAVAILABLE: no server answers, or a lock or leadership was lost."""
 NOT_YET: Final = 75
 """EX_TEMPFAIL: a retry may succeed, as when another client holds the lock."""
 INTERRUPTED: Final = 130

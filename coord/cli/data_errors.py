@@ -1,4 +1,4 @@
-"""The exit status and message for each error of the commands that move an ensemble's data."""
+"""The exit status and message for each error of commands such as `restore` and `import`."""
 
 from contextlib import AbstractContextManager
 

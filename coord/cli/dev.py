@@ -47,7 +47,6 @@ CONSOLE_PORT_OFFSET = 1000
 _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 _PR_SET_PDEATHSIG = 1
 _ENDING = (signal.SIGINT, signal.SIGTERM)
-"""These stop the ensemble. `Hangups` turns a terminal's hang-up into SIGTERM."""
 
 
 @click.command(context_settings=BEFORE_COMMAND)
@@ -85,7 +84,8 @@ def dev(
     hangups: Hangups = click.get_current_context().obj
     with _folder(data, replicas) as folder:
         ensemble = _Ensemble(folder, rules, clients, peers, consoles)
-        hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))  # they log to the same file
+        # The replicas log to the same file, so they must reopen it too.
+        hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))
         if command:
             hangups.keep_nohup()
         try:
@@ -131,8 +131,8 @@ class _EndedError(Exception):
 class _Ensemble:
     """The processes of the replicas. As a context manager, it stops them at the end.
 
-    Inside that block SIGINT and SIGTERM are queued, and only `pause` raises them. So no signal
-    interrupts the start of a process, which would be left behind.
+    Inside that block SIGINT and SIGTERM are queued, and only `pause` acts on them. So no signal
+    interrupts the start of a process, which would then be left running.
     """
 
     folder: Path
@@ -236,7 +236,6 @@ class _Ensemble:
 
 
 async def _run_beside(command: tuple[str, ...], ensemble: _Ensemble) -> int:
-    """Run a command and forward signals to it. Return its exit status."""
     with trio.open_signal_receiver(*taken_signals()) as arriving:
         ensemble.pause(0)  # a signal that came before the command stops the ensemble
         with GuardianProcess() as guard:  # kills the command's group if this process is killed
@@ -259,11 +258,11 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
 
 
 def _prepare_replica(guard: GuardianProcess | None) -> None:
-    """Run in a new replica's process: make it die with this one, even after SIGKILL."""
+    """Run in a new replica's process: make it die with `coord dev`, even after SIGKILL."""
     signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica installs its handler
     if guard is not None:
         guard.tell(os.getpid())
-    elif _prctl is not None:  # at once, because the next `coord dev` needs the ports
+    elif _prctl is not None:  # no clean shutdown: the next `coord dev` needs the ports
         _prctl(_PR_SET_PDEATHSIG, KILL)
 
 
@@ -315,7 +314,7 @@ def _folder(data: Path | None, replicas: int) -> Iterator[Path]:
             kept = _replicas_kept(data)
         except OSError as error:
             _refuse(f"no folder for the data: {error}; name one with --data")
-        # With another number, the replicas would wait forever for the original members.
+        # With another --replicas, the replicas would wait forever for the original members.
         if kept not in (0, replicas):
             _refuse(
                 f"{data} has the data of an ensemble of {kept}: start it with --replicas {kept}"

@@ -1,4 +1,4 @@
-"""Prints the planner's figures as tables, and converts them to JSON records."""
+"""Prints the figures of `coord quorum` as tables, and converts them to JSON records."""
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
@@ -140,7 +140,6 @@ def examples(expression: Expression) -> str:
 
 
 def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
-    """Describe the fast path: its quorums, when it pays, and its risk."""
     fast, voters = system.replicates_fast, len(system.members)
     aboard = " (All Aboard)" if analysis.fast == voters else ""
     yield f"legal fast quorums: any {analysis.fast} voters or more{aboard}"
@@ -175,7 +174,7 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
 
 
 def _needs_every_voter(voters: Sequence[int], fast: Expression) -> bool:
-    """Return True if closing a window can need the answer of every voter."""
+    """Return True if recovering from colliding writes can need the answer of every voter."""
     try:
         return len(voters) > 1 and any(
             missing_triple(all_of([Single(other) for other in voters if other != voter]), fast)

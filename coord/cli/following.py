@@ -1,4 +1,8 @@
-"""`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it."""
+"""`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it.
+
+A gap arises if the ensemble trims entries before they are fetched; a new backup bridges it. A scrub
+rereads the folder to find damage. A stretch is a backup and the unbroken log after it.
+"""
 
 import time
 from collections.abc import Sequence
@@ -18,7 +22,7 @@ from coord.storage.rehearsal import rehearsed_s
 from coord.wire.errors import BadArguments
 
 POLL_S: Final = 0.5
-"""The pause between polls. It bounds the writes that are lost with the ensemble."""
+"""The pause between polls. It bounds the writes that are lost if the ensemble is lost."""
 LOG_BYTES_MAX: Final = 1 << 30
 """This much log forces another backup, which bounds disk use and the time of a restore."""
 GAPS_MERGE_S: Final = 3600.0
@@ -40,12 +44,12 @@ class Following:
         self._every_s, self._keep, self._hook = every_s, keep, hook
         self._copying = trio.Lock()
         self._has_hook_run = False
-        """Whether the hook has run since the folder last changed."""
+        """Whether the user's --hook command has run since the folder last changed."""
         self._bridge = 0, 0.0
         """The number and time of the last backup that bridged a gap; number 0 if none did."""
         self._due_s = trio.current_time() + self._wait_s()
         self._rehearsed_s = rehearsed_s(archive.folder)
-        """Sent to the replica for its metrics."""
+        """The time of the folder's last trial restore; sent to the replica for its metrics."""
         self._cut: list[Stretch] = []
         """The stretches that end in damage and were not fetched again yet."""
 
@@ -81,14 +85,14 @@ class Following:
             found = await trio.to_thread.run_sync(scrub.look, begun_s, abandon_on_cancel=True)
             pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
             found = [each for each in found if not each.is_torn_end]
-            if found or is_first:  # a lost log file without a receipt shows only in the entries
+            # Always at the start: an older folder shows a lost log file only by missing entries.
+            if found or is_first:
                 await self._repair(found)
             is_first = False
             self._rehearsed_s = rehearsed_s(self._archive.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
 
     async def _repair(self, found: list[Damage]) -> None:
-        """Replace damaged backups, and note which entries to fetch again."""
         archive = self._archive
         for damage in found:
             warn(str(damage))
@@ -146,8 +150,8 @@ class Following:
     def _wait_s(self) -> float:
         """Return the time until the next backup is due, by the wall clock.
 
-        Only the start uses the wall clock: clocks of two hosts differ and jump, and each needless
-        backup pushes out the oldest one.
+        Only the start of this command uses the wall clock. Clocks of two hosts differ and jump, and
+        each needless backup pushes out the oldest one.
         """
         newest, every_s = self._archive.newest, self._every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
@@ -168,7 +172,7 @@ class Following:
             await self._zk.sync("/")  # so that the backup holds all entries fetched so far
             with self._archive.backup() as file:
                 summary = await copy(self._zk, file, lambda _done, _all: None)
-            # If the ensemble was replaced, keep the old one's last writes: they matter most.
+            # If the ensemble was replaced, keep the old one's last backup: it matters most.
             if instead_of and before and before.summary.ensemble == summary.ensemble:
                 self._archive.drop(instead_of)
             for damage in damaged:  # otherwise they would count towards --keep

@@ -2,8 +2,8 @@
 
 A signal to the group reaches everything that the child has started. If this process runs in a
 terminal, the child gets the foreground: it can read input, and Ctrl-C reaches only the child.
-Ctrl-Z stops the child and then this process, as the shell expects. In a pipeline or a script,
-another program such as a pager may need the terminal. There the child gets it only on demand.
+Ctrl-Z stops the child and then this process, as the shell expects. In a pipeline or a script, a
+pager may need the terminal, so there the child gets the foreground only once it tries to use it.
 """
 
 import os
@@ -126,7 +126,6 @@ class GroupChild:
                 os.killpg(os.getpgrp(), number)
 
     def _go_on(self) -> None:
-        """Resume the child, in the foreground if the shell put this process there."""
         self._has_terminal = self._wants_terminal and _foreground() in (os.getpgrp(), self.group)
         if self._has_terminal:
             _give_terminal(self.group)

@@ -51,11 +51,11 @@ class Guardian:
         self.has_signalled = False
         """Whether SIGTERM was sent."""
         self.was_requested = False
-        """Whether the holder had sent `end` before that."""
+        """Whether `coord lock` had sent `end` before SIGTERM."""
         self.is_over = False
 
     def watch(self, take: Callable[[float], bytes | None]) -> int:
-        """Run until the group is killed or the holder is done. Return the exit status.
+        """Run until the group is killed or `done` arrives. Return the exit status.
 
         `take(seconds)` waits for input, and returns None if none came in that time.
         """
@@ -72,7 +72,7 @@ class Guardian:
         return 1 if self.has_signalled and not self.was_requested else 0
 
     def read(self, line: bytes) -> None:
-        """Handle one line from the holder."""
+        """Handle one line of input."""
         if line == b"done":
             self.is_over = True
         elif not self.group:

@@ -26,7 +26,7 @@ from coord import unix
 
 LOG = logging.getLogger(__name__)
 SAME_MOMENT_S: Final = 0.5
-"""A shell forwards the signal just before it exits, and `sudo` may do so just after."""
+"""A shell forwards SIGHUP just before it exits, and `sudo` may do so just after."""
 _STREAMS: Final = (1, 2)
 
 
@@ -38,7 +38,8 @@ class Hangups:
         self._logs = {each: name for each in _STREAMS if (name := _file_name(each))}
         self._is_bound = self._before != signal.SIG_IGN and _has_terminal()
         self._session = _session_leader() if self._is_bound else None
-        """If the system has no such descriptor, the thread polls the terminal instead."""
+        """Readable once the shell exits. If the system lacks that, the thread polls the
+        terminal."""
         self._came_s = -math.inf
         self._left_s = math.inf
         """When the session's leader, usually the shell, exited."""
@@ -75,7 +76,7 @@ class Hangups:
         return False
 
     def _come(self, _number: int, _frame: object) -> None:
-        # Shell and kernel each send SIGHUP, and a second SIGTERM would cut a hand-over short.
+        # Shell and kernel each send SIGHUP. A second SIGTERM would abort a leader's hand-over.
         if self.take() and not self._is_ending:
             self._is_ending = True
             signal.raise_signal(signal.SIGTERM)
@@ -134,7 +135,6 @@ def _session_leader() -> int | None:
 
 
 def _file_name(descriptor: int) -> str:
-    """Return the name of the descriptor's file, or "" if that is no regular file."""
     with suppress(OSError):
         found = os.fstat(descriptor)
         if stat.S_ISREG(found.st_mode) and found.st_nlink:
@@ -150,7 +150,7 @@ def _reopen(descriptor: int, name: str) -> None:
     old = os.fstat(descriptor)
     with suppress(FileNotFoundError):
         if os.path.samestat(old, os.stat(name)):
-            return  # not rotated; and this process may lack the permission to open it
+            return  # not rotated; do not reopen it, which may not be permitted
     new = os.open(name, os.O_WRONLY | os.O_APPEND | os.O_CREAT, stat.S_IMODE(old.st_mode))
     os.dup2(new, descriptor)
     os.close(new)

@@ -54,7 +54,7 @@ def _time_or_zxid(text: str) -> WantedState:
 
 
 def _last_time_or_zxid(text: str) -> WantedState:
-    """A whole second includes each change that the history shows with that second."""
+    """Parse --until. A time in whole seconds includes all of that second."""
     last = _time_or_zxid(text)
     if last.time_ms is None or last.time_ms % 1000:
         return last
@@ -62,7 +62,7 @@ def _last_time_or_zxid(text: str) -> WantedState:
 
 
 def _version(text: str) -> dict[str, int]:
-    """Return the arguments of `ZnodeHistory.version`."""
+    """Parse a version or a zxid into the arguments of `ZnodeHistory.version`."""
     try:
         return {"zxid": int(text, 16)} if text.lower().startswith("0x") else {"number": int(text)}
     except ValueError:
@@ -202,7 +202,6 @@ def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | 
 
 
 def _last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> Any:
-    """Return the ACL that a deleted znode had last."""
     changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
     return (next((each.after or each.before for each in changes), None) or wanted).acl
 

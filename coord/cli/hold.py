@@ -1,7 +1,7 @@
-"""Runs a command during a hold, for `coord lock` and `coord elect`.
+"""Runs a command while holding a lock or a leadership (a hold), for `coord lock` and `elect`.
 
-The servers confirm the hold up to a deadline, and `coord.cli.guardian` ends the command before that
-deadline. The exit status is the command's own, unless the hold was refused or lost.
+The servers confirm the hold up to a deadline. A separate process, `coord.cli.guardian`, ends the
+command before then. The exit status is the command's own, unless the hold was refused or lost.
 """
 
 import subprocess
@@ -23,7 +23,7 @@ from coord.frozen import define
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
 TELL_SHARE: Final = 0.05
-"""The time between two deadlines sent to the guardian, likewise."""
+"""The interval between deadlines sent to the guardian, as a share of the session timeout."""
 LEFT_POLL_S: Final = 0.01
 _GUARDIAN_OF_JOBS: Final = (
     f"import sys; sys.path.append({str(Path(guardian.__file__).parents[2])!r});"
@@ -32,7 +32,7 @@ _GUARDIAN_OF_JOBS: Final = (
 
 
 _LOSSES: Final = {0: None, 1: "no server confirmed in time that it is held"}
-"""What the guardian's exit status means."""
+"""Maps the guardian's exit status to the reason why the hold counts as lost."""
 
 
 class GuardianProcess:
@@ -85,7 +85,6 @@ class Holding(Running):
     session_timeout: float | None
     """In seconds; None leaves it to the environment."""
     _ended: str | None = None
-    """Why the hold counts as lost."""
     _deadline: float = 0.0
 
     def _settings(self) -> ClientConfig:
@@ -113,7 +112,7 @@ class Holding(Running):
         variables = {
             f"{prefix}_PATH": self.path,
             f"{prefix}_TOKEN": str(held.token),
-            # Relative to the chroot, as a client of these hosts sees it.
+            # The path is relative to the chroot, as a client with the same COORD_HOSTS sees it.
             f"{prefix}_ZNODE": f"{self.path}/{held.guard().path.rpartition('/')[2]}",
         }
         if (child := self._start(variables)) is None:
@@ -133,7 +132,6 @@ class Holding(Running):
     async def _prolong(
         self, held: Held, child: Child, guard: GuardianProcess, interval_s: float
     ) -> None:
-        """Send each new deadline to the guardian. If the guardian dies, kill the command."""
         told = guard.tell(child.group)
         while told:
             self._deadline = guardian.clock() + held.seconds_left()

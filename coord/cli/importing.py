@@ -48,7 +48,6 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
 
 
 def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
-    """Choose the digest algorithms. Warn if they were guessed, or would lock users out."""
     sizes = {size for acl in znodes.acls() for size in hash_sizes(acl)}
     found = named or guessed(sizes) or DEFAULT_ALGORITHMS
     if warning := lockout(sizes, found):
@@ -64,7 +63,6 @@ def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
 
 
 def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
-    """Read the newest state, and warn about damaged or missing files."""
     with progress("snapshot") as advance:
         damaged = newest_snapshot(znodes, folder, advance)
     for sentence in damaged:

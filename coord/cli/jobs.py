@@ -5,6 +5,8 @@
 3. `KILL` kills the whole job. Every other signal becomes Ctrl-Break, the only one that can be sent
    to the child alone. Without a console it does not arrive.
 4. Where Python offers no job objects, each signal goes to the child itself.
+
+The guardian (`coord.cli.guardian`) is a process that ends the child before its lock can be lost.
 """
 
 import ctypes
@@ -62,7 +64,7 @@ class Job:
 
 
 def _name(pid: int) -> str:
-    """Return the name by which the guardian finds the job of a command."""
+    """Return the job's name, by which the guardian finds it."""
     return f"coord-command-{pid}"
 
 

@@ -1,4 +1,4 @@
-"""A new replica asks the ensemble for its members, as a client."""
+"""Lets a new replica ask the ensemble that it joins for the members, over a client connection."""
 
 import logging
 from typing import Final
@@ -69,7 +69,7 @@ async def _hosts(config: Config) -> client.ClientConfig:
     tls = tls_of_file(config)
     if tls is None or asked.tls is not None:
         return asked
-    if config.listen is not None:  # replicas have a plain port too: try whether this is one
+    if config.listen is not None:  # The others may have a plain port too: test for that.
         for place in asked.hosts.addresses:
             if await trio.to_thread.run_sync(said_by, Address(*place), None):
                 return asked

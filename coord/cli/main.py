@@ -36,7 +36,7 @@ COMMANDS = {
 }
 """Each command's module, and its line in `--help`, which must not import the module."""
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
-"""These and `backup --follow` may run as services, so `Hangups` handles their SIGHUP."""
+"""These and `backup --follow` may run as services, where SIGHUP can mean a rotated log."""
 NEED_UNIX = frozenset(
     {"backup", "dev", "export", "history", "import", "migrate", "rescue", "restore", "serve"}
 )
@@ -51,7 +51,7 @@ class Commands(click.Group):
         return sorted(COMMANDS)
 
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
-        """Import the command. Its function has its name, with `_` after a keyword."""
+        """Import the command. Its function has the same name, plus `_` if that is a keyword."""
         if name not in COMMANDS:
             return None
         if name in NEED_UNIX and not unix.IS_HERE:
@@ -85,12 +85,13 @@ class Commands(click.Group):
         if unix.IS_HERE:
             if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
                 context.obj = context.with_resource(Hangups())
-            unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # see `coord.__main__`
+            unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # blocked by `coord.__main__`
         return super().resolve_command(context, args)
 
     def invoke(self, context: click.Context) -> object:
         """Run the command."""
-        if os.getpid() == 1:  # in a container, the kernel drops signals that it does not handle
+        # The kernel drops the signals that a container's first process does not handle.
+        if os.getpid() == 1:
             signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
         return super().invoke(context)
 

@@ -44,7 +44,7 @@ SILENCE_S: Final = 30.0
 """The command stops waiting for a new member that has had no leader for this long."""
 STARTS_WITHIN_S: Final = 30.0
 UNFOUNDED: Final = "0" * 16
-"""The ensemble number that a replica reports before it belongs to one."""
+"""The ensemble id that a replica reports before it belongs to an ensemble."""
 
 
 @attrs.frozen
@@ -55,15 +55,14 @@ class NewMember:
     peer: Address
     client: Address
     skips_check: bool = False
-    """Whether to skip the check that it is running."""
 
     def line(self, role: str) -> str:
-        """Return its line in ZooKeeper's syntax. coord ignores the second port."""
+        """Return this member's line in ZooKeeper's syntax. coord ignores the second port."""
         as_there = OBSERVER if role == OBSERVER else "participant"
         return f"server.{self.id}={self.peer}:{self.peer.port}:{as_there};{self.client}"
 
     def told(self, role: str) -> MemberTold:
-        """Return it as the ensemble will report it once it has caught up."""
+        """Return this member as the ensemble will report it once it has caught up."""
         is_whole = role == VOTER
         return MemberTold(self.id, role, str(self.peer), str(self.client), is_whole, is_level=True)
 
@@ -352,7 +351,6 @@ async def await_member(
 
 
 async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
-    """Return the ensemble's number, from the first other member that answers."""
     for member in (await reconfig.look()).before.members:
         if member.id != but and member.client_address:
             said = await _asked(Address.parse(member.client_address), reconfig.tls)

@@ -1,4 +1,8 @@
-"""`coord migrate`: moves a running ZooKeeper's clients and znodes to coord."""
+"""`coord migrate`: moves a running ZooKeeper's clients and znodes to coord.
+
+Clients connect through a relay, a TCP proxy that leads to ZooKeeper until the switch and to coord
+afterwards. Meanwhile the znodes are copied. Bypassers are clients that do not use the relay.
+"""
 
 import os
 import signal
@@ -31,7 +35,7 @@ SWITCH_S: Final = 0.0005
 """Python's thread switch interval: copying a large tree must not delay the relay's thread."""
 PORT: Final = 2181
 FROM_AUTH: Final = "COORD_FROM_AUTH"
-"""A variable, because every user of a host can see a command's options."""
+"""An environment variable, because every user of a host can see a command's options."""
 IN_CLEAR: Final = (
     "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
     " and unset COORD_TLS_CA and the other TLS variables"
@@ -99,9 +103,9 @@ class Migration:
         self._relay = ClientRelay(source.hosts.addresses, target.hosts.addresses)
         self._copy: Copy | None = None
         self._mover: trio.lowlevel.TrioToken | None = None
-        """The token of the copy's loop, once the first copy is complete."""
+        """The Trio token of the copying thread, once the first copy is complete."""
         self._asked = trio.Event()
-        """Set when the user asks for the switch. Belongs to the copy's loop."""
+        """Set when the user asks for the switch. Only the copying thread may touch it."""
         self._has_switched = False
 
     async def run(self, listen: Address) -> int:
@@ -129,7 +133,6 @@ class Migration:
                     self._mover.run_sync_soon(lambda: self._asked.set())
 
     async def _report(self) -> None:
-        """Print the progress whenever it has changed."""
         told = ""
         while True:
             await trio.sleep(TOLD_EVERY_S)
@@ -168,7 +171,6 @@ class Migration:
         await trio.sleep_forever()
 
     async def _move(self) -> None:
-        """Copy the tree, follow its changes, and switch on request."""
         async with connected(self._source) as source, connected(self._target) as target:
             copy = Copy(source, target, self._advance)
             await copy.check_target()
@@ -190,7 +192,8 @@ class Migration:
             while not self._has_switched:
                 await race(self._asked.wait, copy.follow, bypassers.keep_telling)
                 self._asked = trio.Event()
-                if probed is None:  # new ACLs may have appeared
+                # The digest algorithm was guessed, and new ACLs may change the guess.
+                if probed is None:
                     await _hash_alike(target, probed, copy)
                 await self._switch(switch, bypassers)
             await switch.watch_late_writes(bypassers.tell)
@@ -208,7 +211,8 @@ class Migration:
         moved = len(self._relay.moved)
         _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
-        if (left := await bypassers.census()).connections:  # readers, or rare writers
+        # Clients that only read, or rarely write, may still be connected to ZooKeeper.
+        if (left := await bypassers.census()).connections:
             _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
 
 

@@ -57,7 +57,7 @@ def parsed(parse: Callable[[Any], Any], default: object = None) -> Callable[...,
 
 
 def quorum_text(_context: click.Context, _option: click.Parameter, text: str) -> str:
-    """Warn of a size without effect in a quorum system's text; an option's callback."""
+    """An option's callback: warn if a quorum system's text gives a size that has no effect."""
     from coord.quorums.text import ignored_size  # most commands need no quorums
 
     if ignored := ignored_size(text):

@@ -19,7 +19,7 @@ from coord.status.diagnosis import members_of
 from coord.wire.address import Address
 
 USUAL_FILE: Final = Path("/etc/coord.toml")
-"""The manual's place for a replica's configuration. It finds a replica that is stopped."""
+"""The usual place of a replica's configuration. It is read if no replica runs."""
 
 
 def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
@@ -50,7 +50,6 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
 
 
 def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, dict[str, str]]:
-    """Return the status of each replica that answers, by address."""
     said = {str(place): said_by(place, tls) or {} for place in places}
     return {place: row for place, row in said.items() if "coord_replica" in row}
 
@@ -105,7 +104,6 @@ def _files_by_ps() -> Iterator[Path]:
 
 
 def _behind_serve(words: list[str]) -> list[str]:
-    """Return the arguments of a command line if it is that of `coord serve`."""
     if "serve" not in words or Path(words[words.index("serve") - 1]).name != "coord":
         return []
     return words[words.index("serve") + 1 :]

@@ -78,7 +78,7 @@ class ReconfigClient:
             why = NOT_ALLOWED if previewed.before.has_super else NOBODY_ALLOWED
             raise ReconfigError(why) from None
         except ReconfigError:
-            # If the reply was lost, the refusal may be of the retry of a change that succeeded.
+            # A retry after a lost reply may be refused although the change was made, so check.
             if _shape(await self.look()) != _shape(previewed):
                 raise
 
@@ -90,7 +90,6 @@ class ReconfigClient:
         return reply
 
     async def _ask_until_free(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
-        """Retry while another change is in progress."""
         failure = ReconfigError(NO_LEADER, UNAVAILABLE)
         with trio.move_on_after(PATIENCE_S):
             while True:
@@ -160,7 +159,7 @@ def _request(joining: str, leaving: str) -> ReconfigRequest:
 
 
 def _shape(reply: AlterReply) -> object:
-    """Return what a change sets. Learners count as voters: they become voters by themselves."""
+    """Return what a change sets. Members that catch up to become voters count as voters."""
     told = reply.after
     members = [(m.id, m.role == "observer", m.peer_address, m.client_address) for m in told.members]
     return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms

@@ -1,4 +1,8 @@
-"""Reads and prints tables of write-once registers."""
+"""Reads and prints tables of write-once registers, as in Howard's generalised Paxos.
+
+Each server has one register per register set (R0, R1, ...), which corresponds to a ballot. A value
+is decided once a quorum of one set's registers holds it.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -52,7 +52,6 @@ def rescue(folder: Path, *, yes: bool) -> None:
 
 
 def _consequences(survivor: Survivor) -> Iterator[str]:
-    """Describe what is kept and what is lost."""
     last, committed = survivor.last_index, survivor.commit_index
     yield (
         f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, of"

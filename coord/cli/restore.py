@@ -25,7 +25,6 @@ def _zxid(text: str) -> int:
 
 
 def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
-    """Restore a backup file, or one moment of a followed backup."""
     founding = NewEnsemble(
         config.id, config.members, config.super_digest or None, config.ttl, config.digest_algorithms
     )

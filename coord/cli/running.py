@@ -1,7 +1,7 @@
 """The base of `coord lock`, `elect` and `watch`, which stay connected and run a child command.
 
-While a child runs, signals are forwarded to it. At any other time they end this process, except a
-SIGHUP that is not a hang-up (see `hangups`).
+While a child runs, signals are forwarded to it. At any other time they end this process. The
+exception is a SIGHUP from logrotate rather than from a closed terminal (see `hangups`).
 """
 
 import abc
@@ -52,7 +52,7 @@ class Running(abc.ABC):
     _child: Child | None = attrs.field(default=None, init=False)
     _status: int = attrs.field(default=0, init=False)
     _hangups: Hangups | None = attrs.field(default=None, init=False)
-    """Without it, every SIGHUP counts as a hang-up."""
+    """Tells the two kinds of SIGHUP apart. If None, each counts as a closed terminal."""
 
     def main(self) -> NoReturn:
         """Run, and exit with the status."""
@@ -90,7 +90,6 @@ class Running(abc.ABC):
         """Do the command's own work."""
 
     def _start(self, variables: Mapping[str, str], stdin: IO[bytes] | None = None) -> Child | None:
-        """Start the command. If that fails, say why and set the exit status."""
         environment = {"COORD_HOSTS": for_any_client(self.hosts), **variables}
         try:
             self._child = Child(self.command, environment, stdin)
@@ -107,7 +106,7 @@ class Running(abc.ABC):
         return True
 
     def _pass_on_reload(self) -> None:
-        """Forward a SIGHUP that is not a hang-up: the child may be a service too."""
+        """Forward logrotate's SIGHUP: the child may be a service too."""
         if self._child is not None:
             self._child.signal(unix.SIGHUP)
 

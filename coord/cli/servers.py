@@ -51,7 +51,7 @@ def _ask(host: str, port: int, word: str, tls: ssl.SSLContext | None, ip: str) -
     with _connected(ip or host, port) as plain:
         connection = tls.wrap_socket(plain, server_hostname=certified_name(host)) if tls else plain
         with connection:
-            # The fifth byte lets a TLS server see at once that this is not TLS.
+            # The newline completes a TLS header's 5 bytes, so a TLS server refuses us at once.
             connection.sendall(f"{word}\n".encode())
             parts = []
             while part := connection.recv(65536):
@@ -74,8 +74,8 @@ def monitor(
 ) -> dict[str, str]:
     """Return a replica's status, with keys that lack the prefix `zk_`. Raises OSError.
 
-    `ip` selects one of the host's addresses; by default the first that accepts is used. An older
-    replica closes the connection on the word `tell`, and has everything in `mntr`.
+    It sends `tell`, coord's extended `mntr`, and `mntr` to an older replica that closes the
+    connection. `ip` selects one of the host's addresses; by default the first that accepts is used.
     """
     answer = ""
     with suppress(ConnectionResetError):

@@ -1,10 +1,10 @@
 """`coord status --explain`: what may become of uncommitted entries.
 
-Each slot of the log is shown as write-once registers, with one register set per epoch. A replica
-reports its adopted epoch, its promised epoch, the end of its log on disk, and its last uncommitted
-entries. Its register in the adopted epoch holds its entry. Its registers in later epochs, below the
-promised one, are nil, because it stores nothing there any more. Earlier epochs are unknown: the
-adopted history has replaced them.
+Each slot of the log is shown as a table of write-once registers: one per epoch and voter. A replica
+reports the epoch whose leader's log it has adopted, the epoch that it has promised, and its last
+uncommitted entries. Its register in the adopted epoch contains its entry. In later epochs below the
+promised one, its registers are nil, because it will store nothing there. In earlier epochs they are
+unknown, because the adopted log has replaced those entries.
 """
 
 from collections.abc import Sequence
@@ -30,17 +30,17 @@ ADOPTED = "coord_adopted_epoch"
 
 @frozen
 class LogSlot:
-    """One index of the log, or an index past its end that has votes on the fast path."""
+    """One index of the log, or one past its end for which voters have voted without the leader."""
 
     index: int
     epochs: tuple[int, ...]
-    """One per register set, ascending."""
+    """The rows of the table, ascending."""
     registers: tuple[dict[int, str], ...]
     """For each epoch, each voter's register."""
     table: DecisionTable
-    """What a leader may conclude, given that each epoch has one owner."""
+    """What a leader may conclude, given that only one leader writes in each epoch."""
     is_voted: bool = False
-    """Whether the registers hold votes, each named by the first digits of its chain."""
+    """Whether the registers contain such votes, each named by the start of its checksum."""
 
     @property
     def names(self) -> list[str]:
@@ -132,7 +132,6 @@ def _voters(row: Row) -> list[int]:
 
 
 def _entries(row: Row) -> dict[int, int]:
-    """Map each uncommitted entry on a replica's disk to its epoch."""
     durable = int(row["coord_durable_index"])
     newest = _by_index(row.get("coord_newest", ""))
     return {index: int(epoch) for index, epoch in newest.items() if index <= durable}
@@ -145,7 +144,7 @@ def _by_index(text: str) -> dict[int, str]:
 
 
 def written(epoch: int, separator: str = ".") -> str:
-    """Format an epoch as its counter and its owner."""
+    """Format an epoch as its counter and the id of the replica that owns it."""
     return f"{epoch >> 16}{separator}{epoch >> 8 & 0xFF}"
 
 

@@ -100,8 +100,6 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
 
 
 def _share_by_votes(rows: Sequence[Row]) -> str:
-    """Say how much the fast path has committed; "" if nothing."""
-
     def total(name: str) -> int:
         return sum(int(row.get(f"coord_{name}_total", 0)) for row in rows)
 

@@ -34,7 +34,7 @@ CHARACTERS_MAX: Final = 2000
 LAST_LINES_S: Final = 1.0
 """At exit, the process waits this long for its last lines to be written."""
 FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-"""Writes to a full disk are retried: it may be the data's disk too, and the lines say so."""
+"""Writes to a full disk are retried: if it holds the data too, the lines report that trouble."""
 FULL_AGAIN_S: Final = 0.2
 PRIORITIES: Final = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}
 """The levels of systemd's journal."""

@@ -22,7 +22,7 @@ COMPILED: Final = "compiled.json"
 NOT_COMPILED: Final = "not_compiled.txt"
 """Why the build could not compile; absent with COORD_PURE=1. The build writes all three files."""
 DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--exclude=*", "--abbrev=12")
-"""As in .build/backend.py."""
+"""The same command as in .build/backend.py."""
 
 
 def version(package: Path = PACKAGE) -> str:

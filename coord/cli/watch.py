@@ -69,7 +69,7 @@ class Watching(Running):
         return super()._take(number)
 
     def _pass_on_reload(self) -> None:
-        """Forward nothing: SIGHUP would end the command with a change half handled."""
+        """Ignore logrotate's SIGHUP: it would end the command with a change half handled."""
 
     async def _work(self, zk: Client) -> None:
         async for state in zk.watch(self.path):

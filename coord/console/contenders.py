@@ -1,7 +1,8 @@
 """Finds locks, elections and semaphores in the tree, by the names that recipes give their znodes.
 
-`coord.client.recipes.layouts` describes those names. A contender of coord's client has aliases for
-the other libraries, and counts once here.
+A contender is a client's znode in such a queue. Its name consists of a marker (a unique prefix), a
+tag such as `__lock__`, and a sequence number: see `coord.client.recipes.layouts`. coord's client
+adds aliases, extra znodes that make its contenders visible to kazoo and Curator; they are ignored.
 """
 
 import re
@@ -68,7 +69,7 @@ class Departure(NamedTuple):
 
 
 class QueueHolder(NamedTuple):
-    """A contender that holds, or a permit."""
+    """A contender that holds the lock, or a semaphore's permit."""
 
     znode: QueuedZnode
     cause: Departure | None = None
@@ -97,7 +98,7 @@ def contender(name: bytes) -> QueuedZnode | None:
 
 
 def semaphore_of(store: Store, parent: bytes) -> tuple[bytes, bytes, bytes] | None:
-    """Return path, door and permits' parent of the semaphore to which a parent belongs, if any.
+    """If `parent` belongs to a semaphore, return its path, its door and the parent of its permits.
 
     The door is the lock in which clients wait for a permit.
     """
@@ -146,7 +147,7 @@ def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:
 
 
 def _kind(names: Sequence[bytes], queued: Sequence[QueuedZnode]) -> str:
-    """Kazoo's Election and Curator's LeaderSelector are locks: their names are the same."""
+    """Name the recipe. kazoo's Election and Curator's LeaderSelector look exactly like locks."""
     if any(b"latch-" in name for name in names):
         return "election"
     if any(map(_SHARED.search, names)):
@@ -167,7 +168,7 @@ def _holder_count(queued: Sequence[QueuedZnode]) -> int:
 
 
 def _holder(holder: QueuedZnode, blockers: Sequence[Departure]) -> QueueHolder:
-    """The cause of a hold is the last departure of a blocker that stood ahead of the holder."""
+    """Pair a holder with the last departure of a contender that stood ahead and blocked it."""
     ahead = (each for each in reversed(blockers) if each.number < holder.number)
     return QueueHolder(holder, next(ahead, None))
 
@@ -196,7 +197,8 @@ def _granted(
 ) -> list[QueueHolder]:
     """Return the leases of Curator's semaphore that are held.
 
-    The client in the door creates its lease first, waits for room, and then leaves the door.
+    A client takes the door lock, creates its lease, waits for room, and then releases the door. So
+    the newest lease is not held yet if its creator is still in the door.
     """
     door = leases.removesuffix(b"/leases") + CURATORS_DOOR
     # At each place: the departure with the lowest number from there on.

@@ -1,8 +1,9 @@
-"""Dates the holds of locks. A hold begins when the last contender that blocked it is deleted.
+"""Finds out since when a lock is held: since the last contender that blocked it was deleted.
 
-The tree does not store that time. So the replica appends each delete to a ring, and a chore keeps
-the departures that matter. A hold that began before this replica started, loaded a snapshot or
-overran the ring gets an earliest and a latest time.
+A contender is a client's znode in the lock's queue, and its deletion a departure. The tree does not
+store that time. So the replica appends each delete to a ring buffer, from which `collect` takes the
+departures. They are unknown from before the replica started, loaded a snapshot or overran the
+buffer; a hold that old gets an earliest and a latest time.
 """
 
 from typing import Final
@@ -39,7 +40,7 @@ class HoldDates:
         """Departures up to this zxid and time may be unknown."""
 
     def collect(self) -> float:
-        """Move the departures out of the ring. Return the seconds until this chore is due again."""
+        """Move the departures out of the ring buffer. Return the seconds until the next call."""
         machine, deletions = self._replica.machine, self._replica.clients.deletions
         if machine is not self._machine or self._replica.reload.is_needed:
             self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)
@@ -88,7 +89,7 @@ class HoldDates:
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes
     ) -> tuple[int, int | None]:
-        """Return the earliest and the latest time at which a hold began; None: any time since."""
+        """Return the earliest and the latest time at which a hold began; None: unknown."""
         stat, cause = znode.stat_of(record), holder.cause
         known_zxid, known_ms = self._horizon
         is_lease_of_curator = holder.znode.tag == b"lease-"

@@ -1,14 +1,13 @@
 """Decides who may edit in the console, from where, and which writes an edit consists of.
 
 Rules:
-
-1. Only the users in `console_editors` edit. Their writes are a client's: ACLs, quotas and the
-   audit log apply.
+1. Only the users in `console_editors` edit. They write as clients do: ACLs, quotas and the audit
+   log apply.
 2. Another site cannot post. A post must be JSON, so a browser sends a CORS preflight, which fails.
    The Origin must be the console's. The Host must be an IP address or a configured name, because a
    hostile site can point its own name at the replica (DNS rebinding).
-3. An edit names the zxids that its user has seen. They differ after every change, even if the znode
-   was deleted, created again and brought to the same version. The write then demands the version.
+3. An edit is refused unless the znode still has the revision (its zxids) that its user saw. A
+   version alone could recur after a delete. The write itself then checks the version.
 """
 
 import ipaddress
@@ -27,7 +26,7 @@ from coord.status.admin_pages import JSON, AdminRequest
 from coord.wire.records import StatRecord
 
 DELETED_MAX: Final = 1000
-"""Znodes in one delete, which is one transaction. They are read in one step, in a few ms."""
+"""The most znodes in one delete, which is one transaction. Reading them blocks for a few ms."""
 CHANGED: Final = "somebody has changed {} meanwhile; nothing was written"
 
 

@@ -39,11 +39,11 @@ class OtherReplicas:
     """What the other replicas answered last; `coord.tasks.neighbours` fills it."""
 
     rows: Mapping[int, Row] = attrs.field(factory=dict)
-    """By replica: its figures, or its `fault`."""
+    """By replica id: its figures, or the `fault` that kept it from answering."""
     committed: int = 0
     """This replica's commit index when it asked for the rows."""
     clients: Mapping[int, Whereabouts] = attrs.field(factory=dict)
-    """By session."""
+    """Where each session is connected, by session id."""
     unlisted: Sequence[int] = ()
     """The replicas that did not list their clients."""
 
@@ -63,10 +63,11 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     diagnosis, up = diagnose(rows), frozenset(counting(rows))
     leader = leader_of(rows)
     if "fault" in by_id.get(leader, {}):
-        leader = 0  # the leases of its followers outlive it for a moment
+        leader = 0  # the leader is gone, but its followers have not noticed yet
     newest = max(int(row.get("coord_commit_index", "0")) for row in rows)
     epoch = max(int(row.get("coord_epoch", "0")) for row in rows)
-    # The other rows are up to a second old: under load they would seem to lag behind `newest`.
+    # The others' figures are up to a second old. Compare them with the commit index of that time,
+    # or under load they would seem to lag.
     expected = {each.id: others.committed if status.serving else newest for each in members}
     expected[replica.id] = newest
     return {
@@ -115,11 +116,11 @@ def smallest_quorums(expression: Expression) -> Mapping[str, Any]:
 def _rows(
     status: Status, members: Sequence[EnsembleMember], others: Mapping[int, Row]
 ) -> dict[int, Row]:
-    """Return the rows of the present members and of this replica."""
     rows = {each.id: others[each.id] for each in members if each.id in others}
     reached = {key for key, row in rows.items() if "fault" not in row}
     if status.serving and (not reached or status.leader in rows.keys() - reached):
-        # A firewall or TLS may block the client addresses. A replica whose vote counts is alive.
+        # A firewall or TLS may block the client addresses. Ignore that fault for a voter that this
+        # replica hears on the peer port.
         linked = status.votes.counting
         rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
     own = answer("tell", status)

@@ -36,7 +36,7 @@ class LockView:
         self._tree, self._dates, self._clients, self._now_ms = tree, dates, clients, now_ms
 
     def queues(self, status: Status) -> Steps:
-        """Describe the queues that the first ephemeral znodes belong to."""
+        """Describe the queues, found by scanning a limited number of ephemeral znodes."""
         parents, listed = yield from self._parents(status)
         described = []
         for path in sorted(parents)[:QUEUES_MAX]:
@@ -51,7 +51,7 @@ class LockView:
         }
 
     def _parents(self, status: Status) -> Generator[None, None, tuple[dict[bytes, bytes], int]]:
-        """Return a parent of znodes for the path of each queue, and the number of znodes seen."""
+        """Map each queue's path to a parent of its znodes, and count the znodes seen."""
         parents, seen, listed = {}, set(), 0
         for _session, paths in first_ephemerals(status):
             for path in paths:
@@ -88,7 +88,7 @@ class LockView:
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
-        """Describe a contender. Its name is public, as in `dump`; the rest needs the ACL's READ."""
+        """Describe a queued znode. Its name is public, as in `dump`; the rest needs READ."""
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
         named = {
             "number": each.number,

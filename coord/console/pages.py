@@ -1,7 +1,7 @@
 """Routes the console's GET requests.
 
 The page consists of some files of this package, and fetches the rest as JSON while it is visible.
-What users wrote travels as text and stays text. The browser may load and run only these files.
+The browser may load and run only these files, and never treats what users wrote as HTML.
 """
 
 import json
@@ -46,7 +46,7 @@ FILES: Final = {
     "/console.css": ("console.css", "text/css; charset=utf-8"),
     **{f"/{name}.js": (f"{name}.js", "text/javascript; charset=utf-8") for name in SCRIPTS},
 }
-"""By what follows the root: the file, and its content type."""
+"""Maps the URL path below ROOT to a file and its content type."""
 HEADERS: Final = (
     (
         "Content-Security-Policy",
@@ -80,7 +80,7 @@ class Console:
         rules: EditingRules,
         events: Iterable[tuple[int, Line]],
     ) -> None:
-        """`read` returns a file of this package; `events` is as for `ReplicaTimeline`.
+        """`read` returns a file of this package; `events` holds recent log lines with their times.
 
         `chance` makes a source of random numbers from a seed, for the simulator.
         """

@@ -1,4 +1,4 @@
-"""Records a simulated run for the page: its messages, the replicas' states, and sentences."""
+"""Records a simulated run for the page: its messages, the replicas' states, and a narration."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -93,11 +93,10 @@ class RunRecording:
         self.changes: list[tuple[int, dict[str, Any]]] = []
         self.sentences: list[tuple[int, str]] = []
         self.shown: dict[int, dict[str, Any]] = {}
-        """The last state of each replica."""
         self.committed: list[LogEntry] = []
         """The entries that some replica knows to be committed."""
         self._admitted: dict[int, int] = {}
-        """The disk ids in the newest committed configuration."""
+        """Each voter's disk id in the newest committed configuration. Another disk has no vote."""
 
     def narrate(self, text: str) -> None:
         """Record a sentence."""
@@ -118,7 +117,7 @@ class RunRecording:
         return self._admitted.get(number) in (None, self._disks[number].disk_id)
 
     def holders(self, entry: LogEntry) -> list[int]:
-        """Return the voters whose disks hold an entry, as a vote or in the log."""
+        """Return the voters that have an entry on disk, in the log or as a fast-path vote."""
         return [
             number
             for number, disk in self._disks.items()

@@ -1,8 +1,8 @@
 """The console's search for names below a path.
 
 The search goes depth first, siblings by name. An answer ends at a limit and names the last path
-looked at; the next request goes on after it, so the replica keeps nothing in between. The store
-lists children in any order, so an answer reads all their names, in slices, and keeps the next ones.
+visited; the next request resumes after that path, so the replica keeps no state. The store lists
+children unsorted, so each answer reads all names of a znode's children and keeps those due next.
 """
 
 from bisect import bisect_left
@@ -29,7 +29,8 @@ FINISHED_MAX: Final = 500_000
 of unfinished znodes do not count, because the next answer lists them again."""
 ZNODES_AT_ONCE: Final = 100
 NAMES_AT_ONCE: Final = 2_000
-"""One step visits this many znodes, each perhaps on disk, or lists this many names."""
+"""The search yields after visiting this many znodes (perhaps on disk) or listing this many
+names."""
 
 
 class TreeSearch:
@@ -69,7 +70,7 @@ class TreeSearch:
             if path is None:
                 levels.pop()
                 continue
-            if not (self._last + b"/").startswith(path + b"/"):  # else it has been looked at
+            if not (self._last + b"/").startswith(path + b"/"):  # else an earlier answer visited it
                 self._looked_at += 1
                 self._looked_at_bytes += len(path)
                 if self._matches(path.rpartition(b"/")[2]):
@@ -94,7 +95,7 @@ class TreeSearch:
         )
 
     def _children(self, path: bytes) -> Generator[None, None, Iterator[bytes]]:
-        """Return the children to look at, in order, from the one that holds the last path."""
+        """Return the children to visit, in order, from where the previous answer ended."""
         store = self._tree.store
         record = store.get(path)
         if record is None:
@@ -120,7 +121,7 @@ class TreeSearch:
     def _names(
         self, path: bytes, first: bytes, *, only_matches: bool
     ) -> Generator[None, None, list[bytes]]:
-        """Return the names from `first` on, in order: more than an answer looks at, or all."""
+        """Return the sorted child names from `first` on: all, or enough to fill an answer."""
         kept: list[bytes] = []
         listed, is_full = 0, False
         with closing(self._tree.store.listing(path)) as listing:

@@ -13,7 +13,7 @@ SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
 """This many ephemeral znodes of a session are named; the others are counted."""
 NAMES_AT_ONCE: Final = 500
-"""One step lists this many paths or clients."""
+"""A listing yields to other work after this many paths or clients."""
 LONG_PATH_BYTES: Final = 1000
 """This many bytes of paths count as one more path towards the limit of a listing."""
 

@@ -1,8 +1,9 @@
 """Runs the real consensus code on a simulated clock, network and disks.
 
-A run depends only on its voters, its quorum system, its random numbers and its acts. The replica
-around each node is reduced to two jobs: it passes its clients' writes on, and as the leader it
-readmits a replica that has a new disk.
+A run depends only on its voters, its quorum system, its random numbers and the user's acts (VERBS).
+Around each consensus `Node`, a minimal replica passes its clients' writes on and, as the leader,
+gives a replica with a new disk its vote back. A window is a period in which a replica offers its
+writes to all voters directly, as in Fast Paxos.
 """
 
 from collections.abc import Callable, Iterator
@@ -56,7 +57,7 @@ class SimulatedReplica(NodeDriver):
         self._pending: dict[str, tuple[object, int]] = {}
         """For each write of its clients: the epoch, window and time of the last attempt."""
         self._forwarded: dict[str, None] = {}
-        """The writes that it is to propose as the leader."""
+        """The writes that it must propose as the leader."""
 
     @property
     def is_due(self) -> bool:
@@ -132,7 +133,6 @@ class SimulatedReplica(NodeDriver):
         return True
 
     def _readmit(self) -> None:
-        """Propose a configuration with the new disk of a replica that has caught up."""
         node, run = self.node, self._run
         for peer in node.peers:
             replica, now = run.running.get(peer.peer), node.configuration
@@ -199,7 +199,7 @@ class SimulatedVoters:
         return (self.running[number].log if number in self.running else self.disks[number]).entries
 
     def after(self, duration_ms: int) -> Callable[[], bool]:
-        """Return a condition that holds once this time has passed."""
+        """Return a condition that is true once this time has passed."""
         until_ms = self.now_ms + duration_ms
         return lambda: self.now_ms >= until_ms
 
@@ -320,17 +320,15 @@ class SimulatedVoters:
             self._flying.remove(flight)
 
     def _unlink(self, number: int) -> None:
-        """Close the links between a replica and the peers that are on the network."""
         peers = [n for n in self.ids if n not in self._isolated and (number, n) in self._links]
         ends = [pair for peer in peers for pair in ((peer, number), (number, peer))]
-        for pair in ends:  # all at once: a node that hears of one may send on another
+        for pair in ends:  # first all links: a node told of one may send on another
             del self._links[pair]
         for end, other in ends:
             if (replica := self.running.get(end)) is not None:
                 replica.input(replica.node.disconnected, other)
 
     def _link(self, number: int) -> None:
-        """Give a replica new links to the running peers that are on the network."""
         self._unlink(number)
         replica = self.running.get(number)
         for peer in self.running.values():

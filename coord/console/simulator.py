@@ -1,6 +1,6 @@
-"""Turns the scenario of a link into the recording of its run.
+"""Runs the simulation that a URL's query describes, and returns its recording to the page.
 
-Nothing is kept between requests. Each one runs its scenario from time 0, so equal links give equal
+Nothing is kept between requests. Each one runs its scenario from time 0, so equal URLs give equal
 runs, on a replica and in a browser. The limits below bound the work of one request.
 """
 
@@ -26,7 +26,7 @@ RUN_MS_MAX: Final = 20_000
 RUNS_MAX: Final = 2
 """A replica computes at most this many runs at a time."""
 EVENTS_AT_ONCE: Final = 8
-"""The events of one step; they take about 1 ms."""
+"""A run yields to other work after this many events, which take about 1 ms."""
 QUORUMS_SHOWN: Final = 9
 _ACT: Final = re.compile(rf"([0-9]{{1,9}})({'|'.join(VERBS)})([1-9])")
 
@@ -96,7 +96,7 @@ class Simulator:
 def _play(
     run: SimulatedVoters, script: Script, until_ms: int, stops: list[dict[str, Any]]
 ) -> Iterator[bool | None]:
-    """Follow a script, and run on until a time. Yield None after an event, True after a cue."""
+    """Follow a script, and run on until a time. Yield None per event, True per script item."""
     for cue in script:
         yield True
         if isinstance(cue, StoryStop):
@@ -109,12 +109,11 @@ def _play(
             yield from run.advance()
     while run.now_ms < until_ms:
         yield from run.advance()
-        if run.now_ms % 100 == 0:  # time passes without events while all replicas are down
+        if run.now_ms % 100 == 0:  # yield even if all replicas are down and no event occurs
             yield True
 
 
 def _story(query: Mapping[str, str]) -> SimulatedStory:
-    """Return the story that a query names, or one without stops that only does its acts."""
     if "story" in query:
         if query["story"] not in STORIES:
             raise NotShownError(400, f"story must be one of {', '.join(STORIES)}")
@@ -156,7 +155,7 @@ def _number(query: Mapping[str, str], name: str, default: int, least: int, most:
 
 
 def _needed(side: Expression, voters: int) -> dict[str, Any]:
-    """Return the minimal quorums of one side, as sets and in words."""
+    """Return the minimal quorums for writes, elections or fast writes, as sets and in words."""
     sets = sorted(map(replicas_of, minimal_quorums(side)), key=lambda each: (len(each), each))
     size = len(sets[0])
     if size == len(sets[-1]) and len(sets) == comb(voters, size):

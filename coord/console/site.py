@@ -24,7 +24,7 @@ from typing import Final
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 VERSION: Final = "314.0.8"
-"""Of the npm package `pyodide`."""
+"""The version of the npm package `pyodide`."""
 NPM_SECONDS: Final = 300
 HERE: Final = Path(__file__).parent
 PAGE: Final = (
@@ -117,7 +117,6 @@ def _imports(file: Path) -> list[str]:
 
 
 def _licenses(pyodide: Path) -> str:
-    """Return the notice, and each licence text that this machine has."""
     texts = [NOTICE.format(version=_version(pyodide) or VERSION)]
     files = [("Pyodide", file) for file in [*pyodide.glob("LICENSE*"), MPL][:1]]
     own = distribution("attrs").files or []

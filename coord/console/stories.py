@@ -1,7 +1,7 @@
 """The simulator's stories: scripts that act on a run, wait for its replicas, and stop to explain.
 
-A script never says what the replicas do. It waits until they have done it, and takes the names and
-numbers in its text from the run.
+A script never dictates what the replicas do. It waits until they have done it, and takes the names
+and numbers in its text from the run.
 """
 
 from collections.abc import Callable, Iterator
@@ -39,7 +39,7 @@ class SimulatedStory:
 
 
 def _calm(run: SimulatedVoters) -> Callable[[], bool]:
-    """A leader serves, and all running replicas have committed its whole log."""
+    """Return the condition that a leader serves and all running replicas have committed its log."""
     return lambda: (
         bool(run.leader)
         and all(

@@ -1,6 +1,6 @@
-"""The recent past of one replica: writes, latency and lag of four hours, and its events.
+"""Keeps a replica's last four hours of writes, latency and lag for the console's charts.
 
-A chore takes the samples, so they never wake an idle replica.
+The replica's loop calls `look` only when it is awake anyway, so sampling never wakes it.
 """
 
 from collections import deque
@@ -19,7 +19,7 @@ class ReplicaTimeline:
     """A ring of samples, each of at least SAMPLE_MS."""
 
     def __init__(self, replica: Replica, events: Iterable[tuple[int, Line]]) -> None:
-        """`events` is a ring that the caller fills with lines of the log and their times of day."""
+        """`events` is a live buffer of recent log lines with their Unix times in ms."""
         self._replica = replica
         self._events = events
         self._samples: deque[tuple[int, int, int, float | None, int]] = deque(
@@ -33,7 +33,8 @@ class ReplicaTimeline:
         self._latency = replica.clients.latency.durations()
         self._lag = 0
         self._has_served = replica.serves
-        """Whether it has served during all of this sample. Catching up must not count as writes."""
+        """Whether the replica served throughout this sample. Catching up must not count as
+        writes."""
 
     def look(self) -> float:
         """Note the lag, and end a sample if it is due. Return the seconds until the next call."""

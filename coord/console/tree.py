@@ -1,7 +1,7 @@
 """The console's view of the tree, as one user may read it.
 
 ACLs apply as in the client protocol. A user without a password is `world:anyone`. The scheme `ip`
-matches nobody, because a proxy or a tunnel often stands before the admin address.
+matches nobody, because browsers often connect through a proxy or a tunnel.
 """
 
 from base64 import b64encode

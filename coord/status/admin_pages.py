@@ -41,13 +41,13 @@ class AdminRequest:
     query: str = ""
     authorization: bytes = b""
     is_probe: bool = False
-    """Whether only the status is wanted, as with OPTIONS. A probe resets no figures."""
+    """Whether only the HTTP status is wanted, as with OPTIONS. Then `srst` resets nothing."""
     body: bytes | None = None
     """None unless it is a POST."""
     content_type: str = ""
     host: str = ""
     origin: str = ""
-    """The headers of these names."""
+    """`content_type`, `host` and `origin` are the HTTP headers of those names."""
     peer: str = ""
     """The sender's `host:port`."""
 
@@ -177,13 +177,13 @@ def _dirs(status: Status) -> Fields:
 
 
 def _hash(status: Status) -> Fields:
-    """Version 0 says that these are not ZooKeeper's digests."""
+    """List the tree's recent digests. `digest_version` 0 says that they are not ZooKeeper's."""
     kept = status.replica.measurements.digests
     return {"digests": [{"zxid": zxid, "digest": each, "digest_version": 0} for zxid, each in kept]}
 
 
 def _observers(status: Status) -> Fields:
-    """List the observers that are in step. Only the leader knows them."""
+    """List the observers that answer and follow the leader's log. Only the leader knows them."""
     places = {member.id: member.peer_address for member in status.members}
     ids = [each.peer for each in status.in_step if not each.counts]
     listed = [{"remote_socket_address": places[sid], "sid": sid} for sid in ids if sid in places]

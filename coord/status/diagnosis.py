@@ -1,7 +1,8 @@
 """Diagnoses an ensemble for its operator: what is wrong, what still works, what to do.
 
-The input has one row per replica: its answer to `tell` (`coord.cli.servers.monitor`), or why it
-gave none. An older release reports less, and the rest is inferred from the other rows.
+The input has one row per replica: its answer to `tell` (coord's extended `mntr`), or why it gave
+none. An older release reports less, and the rest is inferred from the other rows. A voter "counts"
+if it answers and has the disk with which it was admitted; with another disk it has lost its vote.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -64,7 +65,8 @@ class Diagnosis:
     def status_for(self, asked: int, *, strict: bool = False) -> int:
         """Return the exit status for a command that has asked this many replicas.
 
-        A health check of one replica only decides whether to restart it, so others do not count.
+        Asking one replica is a health check, which decides whether to restart it. So unless
+        `strict` is set, it fails only if that replica does not serve.
         """
         if strict or asked > 1:
             return self.exit_status
@@ -159,7 +161,7 @@ def known_as(silent: Row, rows: Sequence[Row]) -> int:
 
 
 def members_of(rows: Sequence[Row]) -> dict[int, str]:
-    """Return each member's client address, or "", from the newest log that lists them."""
+    """Return each member's client address, or "", as the replica with the newest log lists it."""
     telling = [row for row in rows if any(key.startswith(CLIENT) for key in row)]
     return {
         int(key.removeprefix(CLIENT)): address
@@ -179,9 +181,9 @@ def _is_outside(row: Row, rows: Sequence[Row]) -> bool:
 
 
 def _left_out(rows: Sequence[Row]) -> str:
-    """Name the members that were not asked, and the silent addresses of no member.
+    """Name the members that were not asked, and the silent addresses that belong to no member.
 
-    If only one replica was asked, that was deliberate.
+    Returns "" if only one replica was asked, which is deliberate.
     """
     members = members_of(rows)
     if not members or len(rows) == 1:
@@ -211,7 +213,6 @@ def _serves(row: Row) -> bool:
 
 
 def _flagged(told: Sequence[Row], figure: str) -> list[int]:
-    """Return the ids of the replicas at which a figure is 1, ascending."""
     return sorted({_id(row) for row in told if row.get(figure) == "1"})
 
 
@@ -229,7 +230,6 @@ def needed(row: Row) -> QuorumSystem:
 
 
 def _listed(told: Sequence[Row], figure: str) -> set[int]:
-    """Return the ids that any of the replicas lists in a figure."""
     return {int(replica) for row in told for replica in row.get(figure, "").split()}
 
 
@@ -276,7 +276,7 @@ def _abilities(
 
 
 def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:
-    """Return the replicas that refuse connections. A silent one may only be cut off."""
+    """Return those of `silent` that refuse connections, and so are stopped rather than cut off."""
     refusing = [known_as(row, rows) for row in rows if "refused" in row.get("fault", "")]
     unplaced = {replica for replica in silent if not members_of(rows).get(replica)}
     return silent & set(refusing) | (unplaced if refusing.count(0) >= len(unplaced) else set())

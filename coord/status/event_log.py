@@ -1,6 +1,7 @@
 """Turns changes in a replica's ensemble into log lines for its operator.
 
-The server calls `EventLog.look` periodically. It compares the replica with what it logged last.
+The server calls `EventLog.look` periodically. Each such look compares the replica's state with what
+was logged last.
 
 Rules:
 1. It logs changes as this replica sees them: who leads, why an election began, which replicas came
@@ -103,7 +104,7 @@ HOPELESS: Final = Line(
     " ensemble with `coord rescue`",
 )
 TREE_BYTES_TOLD: Final = 64 << 20
-"""A smaller tree arrives within seconds."""
+"""The progress of a smaller snapshot is not logged: it arrives within seconds."""
 VOTELESS: Final = "its data folder is not the one with which it was admitted"
 
 
@@ -137,7 +138,8 @@ class EventLog:
         if self._started_ms < 0:
             self._now_ms = self._started_ms = self._well_ms = now_ms
         before_ms, self._now_ms = self._now_ms, now_ms
-        if self._well_ms == before_ms:  # an idle replica looks rarely, and at once when it wakes
+        # An idle replica looks rarely. Do not count the gap since its last look as an outage.
+        if self._well_ms == before_ms:
             self._well_ms = max(before_ms, now_ms - self._election_ms // 4)
         if paused_ms := self._replica.paused_ms - self._paused_ms:
             # Messages from the pause may still be unread, so judge nothing before the next look.
@@ -192,7 +194,8 @@ class EventLog:
             return Line(Level.WARNING, f"replica {peer} has no vote: {VOTELESS}")
         if peer in self._replica.node.membership.voters and peer not in up:
             self._unheard[peer] = link.heard_ms
-        if self._unheard.get(peer) == link.heard_ms:  # even if this replica has stopped asking
+        # Warn until the peer is heard again, even if this replica no longer pings it.
+        if self._unheard.get(peer) == link.heard_ms:
             return Line(Level.WARNING, f"replica {peer} is connected, but does not answer")
         return Line(Level.INFO, f"replica {peer} is connected")
 
@@ -207,7 +210,6 @@ class EventLog:
         return Line(Level.INFO, text)
 
     def _leaders(self) -> Iterator[Line]:
-        """Yield the end of the old leader and the start of the new one, in order."""
         node, before = self._replica.node, self._led_by
         leader = (node.leader or 0) if node.established else 0
         self._led_by = leader, node.epoch if leader else 0
@@ -224,7 +226,6 @@ class EventLog:
         yield self._leader
 
     def _end_of(self, leader: int, epoch: int) -> Line:
-        """Explain why a leader has stopped leading, as far as this replica knows."""
         node, name = self._replica.node, self._name(leader)
         if node.handed_over == epoch:
             return Line(Level.INFO, f"an election begins: {name} hands the lead over")
@@ -254,7 +255,8 @@ class EventLog:
             self._topics["hope"].end_episode()
             is_news = told != NOTHING
             return Line(Level.INFO, "a quorum is available: writes go on") if is_news else NOTHING
-        if self._replica.transfers.is_receiving:  # the sender leads, so no quorum is missing
+        # A leader is sending a snapshot, so no quorum is missing.
+        if self._replica.transfers.is_receiving:
             self._well_ms = self._now_ms
             return told
         lasted_ms = self._now_ms - self._well_ms
@@ -269,15 +271,15 @@ class EventLog:
         return Line(Level.ERROR, "writes stop: enough replicas are connected, but none is elected")
 
     def _hope(self) -> Line:
-        """Suggest `coord rescue` once in a long outage."""
         told, writes = self._topics["hope"].told, self._topics["writes"].told
         is_without = writes.level == Level.ERROR and self._now_ms - self._well_ms > HOPELESS_MS
         links = self._replica.links
-        are_there = bool(links.refusals or links.mute)  # then the others still have their data
+        # Peers that refuse this replica, or accept but hang, still have their data.
+        are_there = bool(links.refusals or links.mute)
         return HOPELESS if is_without and not are_there and RESCUE not in writes.text else told
 
     def _newer_rules(self) -> Line:
-        """Announce the end of an upgrade: see `Changes.raise_level` in `coord.replica.changes`."""
+        """Announce that the format level, the version of the rules for entries, has risen."""
         before, self._level = self._level, max(self._level, self._replica.links.level)
         if 0 < before < self._level:
             self._rules = Line(
@@ -288,7 +290,6 @@ class EventLog:
         return self._rules
 
     def _changed_members(self) -> Line:
-        """List the members after a committed change of them or of their quorums."""
         node, before = self._replica.node, self._configuration
         now = node.configuration
         if now is not None and now is not before and now.index <= node.commit_index:

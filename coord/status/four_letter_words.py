@@ -29,10 +29,11 @@ LISTED_BYTES_MAX: Final = 256 << 20
 """A list stays in memory until it is read. This is seven million paths of usual length."""
 CUT_OFF: Final = b"the list is cut off here, after %d MiB\n" % (LISTED_BYTES_MAX >> 20)
 PORTION_BYTES: Final = 64 << 10
-"""The part of a list that one slice builds. Each line counts LINE_BYTES extra."""
+"""A long list is built in portions of this size, and the replica serves its clients in between.
+Each line counts LINE_BYTES extra."""
 LINE_BYTES: Final = 32
 NEWEST_SHOWN: Final = 8
-"""`tell` lists this many uncommitted entries, and this many votes."""
+"""`tell` lists this many uncommitted entries, and this many votes of the fast path."""
 EXACT: Final = (1 << 53) - 1
 """Monitoring tools that use floats hold integers exactly up to here."""
 
@@ -40,7 +41,7 @@ Figures = list[tuple[str, str | int | float]]
 
 
 def answer(word: str, status: Status) -> bytes | Slices:
-    """Return the answer to a word, or a generator that builds it in slices."""
+    """Return the answer to a word, or for a long list a generator that builds it in steps."""
     if word in NEED_LEADER and status.mode == "looking":
         return NOT_SERVING.encode()
     if word in SLICED:
@@ -99,7 +100,6 @@ def _decimal(value: float) -> str:
 
 
 def _brief(connection: Connection) -> str:
-    """Begin a connection's line; its bracket stays open."""
     counts = f"recved={connection.received_count},sent={connection.sent_count}"
     return f"/{connection.address}[1](queued={len(connection.queue)},{counts}"
 
@@ -179,7 +179,7 @@ def _by_session(listing: Listing, heading: bytes, named: set[int]) -> Iterator[b
 
 
 def _joined(lines: Iterable[bytes]) -> Slices:
-    """Join the lines into portions, one per slice, up to LISTED_BYTES_MAX."""
+    """Join the lines into portions, and yield after each. Stop after LISTED_BYTES_MAX."""
     parts: list[bytes] = []
     portion: list[bytes] = []
     size = end = 0
@@ -331,7 +331,6 @@ def _mntr(status: Status) -> str:
 
 
 def _tell(status: Status) -> str:
-    """Return all figures with their texts, and what else `coord status` needs."""
     membership = status.replica.node.membership
     in_force = () if membership.is_founding else membership.electorates
     systems = (f"{_spaced(each.voters)}: {each.system.text}" for each in in_force)

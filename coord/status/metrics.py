@@ -69,7 +69,6 @@ def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
 
 
 def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
-    """Return the lines of one metric; "" if it has no value now."""
     lines = [f"{name}{rest} {value!r}\n" for rest, value in samples]
     return f"# HELP {name} {words}\n# TYPE {name} {kind}\n{''.join(lines)}" if lines else ""
 

@@ -17,12 +17,12 @@ EMPTY: Final = (
 
 
 class Votes(NamedTuple):
-    """The voters that a replica hears, itself included."""
+    """The voters that a replica is in contact with, itself included."""
 
     counting: frozenset[int]
-    """They answer, and have the disk with which they were admitted."""
+    """Voters that answer, and still have the disk with which they were admitted."""
     lost: frozenset[int]
-    """They run without that disk. They follow, but do not vote."""
+    """Voters that run with another disk. They may have forgotten promises, so they do not vote."""
 
 
 def missing(replica: Replica) -> str:
@@ -74,12 +74,12 @@ def votes(replica: Replica) -> Votes:
 
 
 def silent(replica: Replica) -> set[int]:
-    """Return the peers that have an open link, but do not answer.
+    """Return the peers that have an open connection, but do not answer.
 
-    A leader asks with each heartbeat, and a voter without a leader at least once per election
-    timeout. A follower asks nobody, so it cannot tell.
+    A leader expects an answer to each heartbeat, and a voter without a leader asks at least once
+    per election timeout. A follower asks nobody, so it reports none.
 
-    Two followers exchange nothing, so after a leader's end their last contact is old. A peer that
+    Two followers exchange nothing, so after a leader fails their last contact is old. A peer that
     does not follow this replica is therefore silent only once it has also left a ping unanswered.
     """
     node, election_ms = replica.node, replica.settings.node.election_ms

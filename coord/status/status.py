@@ -33,7 +33,7 @@ class ServerFacts:
 class Status:
     """The figures that several reports share, taken for one answer.
 
-    A report reads all other figures from `replica`, in the same round.
+    A report reads all other figures directly from `replica`.
     """
 
     def __init__(self, replica: Replica, server: ServerFacts | None = None) -> None:
@@ -52,7 +52,7 @@ class Status:
         self.heard = [each for each in node.peers if each.peer in heard]
         """On a leader: the members that answer."""
         self.in_step = [each for each in self.heard if each.stored >= 0]
-        """The members that answer, and have adopted the leader's history."""
+        """On a leader: the members that answer, and whose logs are known to match its own."""
         reloading = (RELOADING,) if replica.reload.is_needed else ()
         self.warnings = self.server.warnings + reloading + replica.disk_reserve.warnings()
         self.uptime_ms = replica.now_ms - self.server.started_ms
@@ -70,7 +70,7 @@ class Status:
         self.watches = clients.watches.count
         self.total = clients.request_counts()
         self.received = self.total.received - replica.measurements.reset_at.received
-        """Like `sent`, it counts from the last `srst`."""
+        """`received` and `sent` count from the last `srst`."""
         self.sent = self.total.sent - replica.measurements.reset_at.sent
 
     def sessions(self) -> Iterator[tuple[int, int]]:

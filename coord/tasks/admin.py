@@ -1,7 +1,7 @@
-"""The admin address: HTTP/1.1 for people, monitoring and health checks.
+"""Serves HTTP/1.1 at a replica's admin address, for people, monitoring and health checks.
 
-It is imported only where one is configured. It bounds the number of connections, the size of a
-request, and the time for receiving a request and for sending its response.
+The server bounds the number of connections, the size of a request, and the time for receiving a
+request and for sending its response. This module is imported only if HTTP is configured.
 """
 
 import re
@@ -30,7 +30,7 @@ HEAD_BYTES_MAX: Final = 16 << 10
 BODY_BYTES_MAX: Final = 3 << 19
 """Room for a znode of 1 MiB in base64."""
 REQUEST_S: Final = 60.0
-"""A connection is closed after this long without a complete request. Pollers keep theirs."""
+"""A connection is closed after this long without a complete request."""
 RESPONSE_S: Final = 10.0
 """A client that takes its response slower than this is cut off."""
 RECEIVE_BYTES: Final = 4096
@@ -39,7 +39,7 @@ DISCARDED_BYTES_MAX: Final = 16 << 20
 METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 ALLOW: Final = (("Allow", b", ".join(METHODS).decode()),)
 _ORIGIN: Final = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
-"""Precedes the path in a request that names a whole URL."""
+"""The scheme and host, which precede the path in a request that names a whole URL."""
 
 T = TypeVar("T")
 
@@ -73,7 +73,6 @@ class Admin:
         *,
         takes_posts: bool = False,
     ) -> None:
-        """The sockets listen already; `answer` gets each request for a page."""
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets
         ]
@@ -103,7 +102,6 @@ class Admin:
                 self._open.pop(scope, None)
 
     async def _answer_all(self, stream: trio.SocketStream, scope: trio.CancelScope) -> None:
-        """Answer one request after the other until either side closes."""
         protocol = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         while True:
             page: Page | None = None

@@ -3,9 +3,10 @@
 The client requests each piece, so the replica never reads ahead. The tree's file grows meanwhile,
 because LMDB reuses no page that the backup may still read; `snapshots` limits that growth.
 
-A followed backup goes on with the entries that were written during the backup. If those are
-N entries, the replica keeps them until it has applied N/2 more. A client that has not read them by
-then is barely faster than the writers, and the log's file never shrinks.
+The client of a followed backup (`coord backup --follow`) copies the tree, then keeps reading log
+entries. If N entries were written during the copy, the replica keeps them until it has applied N/2
+more, and no longer, because the log's file never shrinks. A client that needs more time is barely
+faster than the writers.
 """
 
 import math
@@ -31,10 +32,10 @@ from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
 from coord.wire.requests import BACKUP_PIECES, EntriesReply
 
 IDLE_S: Final = 10.0
-"""A client that requests nothing for this long loses its turn."""
+"""A backup is closed if its client requests nothing for this long."""
 DATA_WITHIN_S: Final = 120.0
-"""After this long without data to serve, the client must try another replica: the disk hangs, or
-the tree is still arriving. To cron, a backup that waits for ever looks like a success."""
+"""After this long without data to serve, the client must try another replica: the disk hangs, or a
+snapshot is still arriving. Cron would never report a backup that waits for ever."""
 LOOK_EVERY_S: Final = 1.0
 ENTRIES_BYTES: Final = 256 << 10
 """The most log bytes in one reply, unless a single entry is longer."""
@@ -64,14 +65,15 @@ class LiveBackups(Backups):
         self.followed_until_s = 0
         """The Unix time up to which the followed backup is complete; 0: none reads from here."""
         self.rehearsed_s = 0
-        """The Unix time of its last rehearsed restore; 0: none was reported."""
+        """The Unix time of that backup's last trial restore; 0: none was reported."""
         self._followed_s = self._fed_s = -math.inf
         """When the followed backup last asked, and when it last got entries or lacked none."""
         self._offered = 0, 0
-        """The index that the followed backup must reach next, and when it was the newest index."""
+        """The index that the followed backup must reach next, and the Unix time at which that index
+        was the newest."""
 
     def piece(self, caller: Caller, number: int, *, is_super: bool) -> bytes | None:
-        """Return a piece; None while another client has its turn or a checkpoint is awaited.
+        """Return a piece; None while another client's backup runs or a checkpoint is awaited.
 
         Raises BadArguments if the piece belongs to no running backup of this client, and
         OperationTimeout if no backup can begin here.
@@ -126,7 +128,7 @@ class LiveBackups(Backups):
     def _note_follower(self, after: int) -> None:
         """Record the followed backup's progress: it has stored all entries up to `after`.
 
-        The target is the applied index, because a hanging disk holds fewer entries than that.
+        Its next target is the applied index, not the log's end, which lags if the disk hangs.
         """
         offered, offered_s = self._offered
         newest = self._checkpointer.applied_index
@@ -143,7 +145,7 @@ class LiveBackups(Backups):
                 self._checkpointer.need_log(0, 0)
 
     def look(self) -> float:
-        """End a backup that its client has abandoned; a chore."""
+        """Close a backup that its client has abandoned. Return the seconds until the next call."""
         running = self._running
         if running is not None and trio.current_time() - running.asked_s > IDLE_S:
             self.end()
@@ -162,7 +164,7 @@ class LiveBackups(Backups):
         return begun
 
     def _await_checkpoint(self, running: _Running) -> None:
-        if self._checkpointer.is_scrubbing:  # checkpoints wait for that, after a start
+        if self._checkpointer.is_scrubbing:  # the tree's check after a start delays checkpoints
             running.begun_s = running.asked_s
         if running.asked_s - running.begun_s > DATA_WITHIN_S:
             self.end()

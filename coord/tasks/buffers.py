@@ -8,7 +8,7 @@ from coord.tasks.tls import Stream, TlsSocket
 SHORT_BYTES: Final = 479
 """The size of the first read: a few requests, and still one of Python's small allocations."""
 RECEIVE_BYTES: Final = 256 << 10
-"""The size of the second read: whole pipelines of requests, yet small against any budget."""
+"""The size of the second read: enough for a whole pipeline of requests."""
 SEND_BYTES: Final = 64 << 10
 """Parts are joined up to this size, because copying costs less than separate sends."""
 LENGTH_BYTES: Final = 4
@@ -17,10 +17,10 @@ _view: Final = memoryview(_buffer)
 
 
 def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
-    """Read about `size` bytes at most; b"" if the stream has ended or broken, None if it is empty.
+    """Read about `size` bytes at most; b"" if the stream has ended or broken, None if no data wait.
 
     Large reads go through one buffer, because `socket.recv` would map fresh memory for each. Over
-    TLS, `size` is ignored and one portion of records is returned.
+    TLS, `size` is ignored: the result is whatever one read of the socket decrypts to.
     """
     begun = b""
     try:
@@ -34,7 +34,7 @@ def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
     except BlockingIOError:
         return begun or None
     except OSError:
-        return begun  # if it has bytes, the next call reports the end
+        return begun  # if the first read got bytes, the next call reports the end
     return begun + _view[:size]
 
 
@@ -105,10 +105,10 @@ class SendBuffer:
 class TlsSendBuffer(SendBuffer):
     """A send buffer that encrypts one portion at a time, once the kernel has the previous one.
 
-    So `unsent_bytes` counts the rest, and the TLS buffers, which never shrink, stay small.
+    So `unsent_bytes` includes all that waits, and the TLS buffers, which never shrink, stay small.
 
-    Each frame gets its own TLS records. kazoo reads one frame and then waits for the socket, so it
-    would not see a second reply in the same record until the next ping.
+    Each frame (a length and a message) gets its own TLS records. kazoo reads one frame and then
+    waits for the socket, so it would not see a second reply in the same record until the next ping.
     """
 
     __slots__ = ("_encrypted_bytes", "_frame_rest", "_tls")

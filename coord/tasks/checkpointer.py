@@ -1,8 +1,8 @@
 """Decides when the tree is checkpointed, and how far the log may be trimmed.
 
-A checkpoint alternates between puts, which the loop makes in slices, and commits, which run in the
-tree writer's thread: see `coord.storage.checkpoint`. After a start, a large tree is first scrubbed
-in such slices.
+A checkpoint writes the memtable, the tree's changes in memory, to LMDB. The replica's loop puts the
+changes into a transaction in slices of 1 ms, and a thread commits it; the two alternate until all
+is written. After a start, a large tree is first scrubbed (checked for damage) in such slices.
 """
 
 import time
@@ -26,7 +26,7 @@ MEMTABLE_BYTES_MAX: Final = 32 << 20
 CHECKPOINT_AFTER_MS: Final = 60_000
 """Any change is checkpointed after this time."""
 SHORT_DISK_AFTER_MS: Final = 1000
-"""The same on a nearly full disk: deletes free space only once they are checkpointed."""
+"""Replaces that time on a nearly full disk: deletes free space only once they are checkpointed."""
 SLICE_S: Final = 0.001
 
 
@@ -50,7 +50,7 @@ class Checkpointer:
         self._is_started = False
         """Whether that first commit has begun."""
         self._is_filling = False
-        """Whether the loop has the turn to put changes; otherwise the thread is committing."""
+        """Whether the loop may put changes now; otherwise the thread is committing."""
         self.is_scrubbing = False
         self._begun_ms = 0
         self._replay_bytes = 0
@@ -59,7 +59,7 @@ class Checkpointer:
         self.applied_bytes = 0
         self._retention = LogRetention(storage.folder.log_path)
         self._segment_after = self.applied_index
-        """The segment that `LogRetention` gets next starts after this index."""
+        """The index after which the newest segment begins. The log is trimmed in whole segments."""
         self._segment_after_bytes = 0
         self._needed = (0, 0)
         self._room = room
@@ -92,13 +92,13 @@ class Checkpointer:
         return self._storage.tree.configuration
 
     def trim_to(self, lowest_transfer: int | None = None) -> int:
-        """Return the last entry that no restart, lagging replica, transfer or backup needs.
+        """Return the last entry that no restart, lagging replica, snapshot or backup needs.
 
-        On a filling volume, transfers and backups do not count. They can restart, which costs less
-        than refused writes or a stopped replica.
+        If the log's volume runs low, snapshots and backups under way are ignored. They can
+        restart, which costs less than refused writes or a stopped replica.
         """
         if self._storage.lacks_tree:
-            return 0  # the tree that arrives may need any entry
+            return 0  # the awaited snapshot may need any entry
         trim_to = min(self._retention.given_up, self._storage.tree.point.index)
         if self._room().log.is_filling:
             return trim_to
@@ -108,7 +108,7 @@ class Checkpointer:
         return trim_to if lowest_transfer is None else min(lowest_transfer, trim_to)
 
     def need_log(self, after: int, until: int) -> None:
-        """Keep the entries behind `after` until `until` is applied. Replaces the previous call."""
+        """Keep the entries that follow `after` until `until` is applied. Replaces the last call."""
         self._needed = after, until
 
     def keep(
@@ -174,14 +174,12 @@ class Checkpointer:
             self._is_started = self._is_filling = False
 
     def install(self) -> None:
-        """Switch to the tree that the log names now."""
+        """Switch to a received snapshot, which the log has recorded as the current tree."""
         self.stop()
         # Wait for an abandoned import to end before its folder is removed.
         self._writer.run(lambda: None)
         self._storage.install()
         self.applied_index = self._segment_after = self._storage.tree.point.index
-
-    # ----------------------------------------------------------------- SnapshotStore of transfers
 
     def export(self, least_index: int) -> TreeExport | None:
         """Open a snapshot; None until a checkpoint has reached `least_index`."""

@@ -1,7 +1,7 @@
-"""Runs a replica's periodic checks: disk space, memory, log lines.
+"""Runs a replica's chores: periodic checks of disk space, memory and what to log.
 
-Chores have no timers, because waking the process costs more than any of them. The loop runs the due
-ones after a round that happens anyway.
+Chores have no timers, because waking the process costs more than any of them. The replica's loop
+runs the due ones when it is awake anyway.
 """
 
 from collections.abc import Callable

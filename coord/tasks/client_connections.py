@@ -1,4 +1,4 @@
-"""Client sockets: receive into `Clients`, send what a connection's outbox holds."""
+"""Moves bytes between client sockets and the replica's `Clients`, which has no I/O itself."""
 
 import fcntl
 import termios
@@ -18,8 +18,8 @@ from coord.wire.connection import ServerState
 from coord.wire.records import Id
 
 TERSE_BYTES: Final = 100
-"""A client whose requests are shorter than this is read only a quarter of `Poller.share_bytes`.
-That keeps a round below about 3,000 requests, whose number decides its duration."""
+"""A client whose requests are shorter than this gets only a quarter of the usual read size. That
+keeps a round of the loop below about 3,000 requests; their number decides how long it takes."""
 
 
 class ClientSocket:
@@ -112,7 +112,7 @@ class ClientSocket:
             self.close()
 
     def flush(self) -> None:
-        """Send the outbox, close the socket if that was requested, and update the poller."""
+        """Send the output, close the socket if that was requested, and update the poller."""
         connection = self.connection
         if connection.closed:
             return
@@ -144,7 +144,6 @@ class ClientSocket:
             self._poller.change(self._socket.fileno(), wanted)
 
     def _count_unsent(self) -> None:
-        """Charge the growth of the unsent bytes to the replica's memory budget."""
         connection, before = self.connection, self._counted_bytes
         connection.note_unsent_parts(self._send_buffer.part_count)
         self._counted_bytes = connection.outbox_bytes + connection.unsent_parts * OBJECT_BYTES

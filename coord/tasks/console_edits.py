@@ -1,7 +1,7 @@
-"""Answers an editor's posts: previews, saves, deletes, history. See `coord.console.editing`.
+"""Answers the web console's POST requests: previews, saves, deletes and a znode's history.
 
 A write goes through a short client session at this replica, over a pair of sockets. So it passes
-the same checks and the same audit log as any client's write.
+the same checks and the same audit log as any client's write. `coord.console.editing` has the rules.
 """
 
 import json
@@ -46,7 +46,7 @@ SESSION_TIMEOUT_MS: Final = 10_000
 CLOSE_WITHIN_S: Final = 1.0
 WRITE_WITHIN_S: Final = 10.0
 JOB_WITHIN_S: Final = 50.0
-"""A job and a write together fit into the 60 s that the admin address gives a request."""
+"""The limit for a subprocess. With a write, it fits into the 60 s that an HTTP request may take."""
 REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.BadVersion.code: (409, CHANGED),
     errors.NodeExists.code: (409, CHANGED),
@@ -66,7 +66,7 @@ class PostedEdit:
 
     path: str
     seen: str
-    """The revision that the user has seen; "": the znode did not exist."""
+    """The znode's revision (its zxids) when the user saw it; "": it did not exist."""
     data: bytes | None
     zxid: int | None
     """Instead of `data`: a version from the history."""
@@ -86,13 +86,13 @@ class PostedEdit:
 
 
 class ConsoleSession:
-    """Sends one request at a time."""
+    """A minimal ZooKeeper client, which sends one request at a time."""
 
     def __init__(self, admit: Admit, browser: str) -> None:
         """Connect for a user at the address `browser`; close `stream` afterwards.
 
-        The replica sees the address `console@HOST:PORT`. It names the browser in the audit log, and
-        matches no ACL of the scheme `ip`: behind a proxy or a tunnel it would be the wrong one.
+        The replica sees the address `console@HOST:PORT`, which names the browser in the audit log.
+        It matches no `ip` ACL, because behind a proxy or a tunnel HOST is not the user's host.
         """
         ours, theirs = socket.socketpair()
         theirs.settimeout(0)
@@ -180,7 +180,7 @@ class ConsoleEdits:
             before = znode.stat_of(record)
             write = SetDataRequest(edit.path, data, before.version)
             after = jute.decode_all(StatRecord, await session.call(OpCode.SET_DATA, write))
-        if after.czxid != before.czxid:  # a write can demand a version, but no zxid
+        if after.czxid != before.czxid:  # setData can check the version, but not the czxid
             raise NotShownError(
                 409, f"{edit.path} was created again during this write, which has replaced its data"
             )
@@ -224,14 +224,13 @@ class ConsoleEdits:
             raise NotShownError(404, "this replica's file names no console_history")
         tree = self._tree(request)
         if tree.store.get(path.encode()) is not None:
-            tree.record(path.encode())  # the present ACL guards the past too
+            tree.record(path.encode())  # raises unless the present ACL lets the user read
         identities = [[each.scheme, each.id] for each in tree.identities]
         return {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
 
     @asynccontextmanager
     async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:
-        """Open the user's session, and turn its failures into refusals."""
-        self._tree(request)  # refuses a user whom `require_auth` would
+        self._tree(request)  # raises if `require_auth` excludes this user
         credential, has_begun = request.authorization.partition(b" ")[2], False
         session = ConsoleSession(self._admit, request.peer)
         try:
@@ -253,7 +252,7 @@ class ConsoleEdits:
 
 
 async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
-    """Return the result of a job of `console_job`."""
+    """Run a job in a `console_job` subprocess while holding `turn`, and return its result."""
     command = [sys.executable, "-P", "-m", "coord.tasks.console_job"]
     given = json.dumps(job).encode()
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}

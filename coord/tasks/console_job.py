@@ -1,4 +1,4 @@
-"""Computes a difference or a history for the console, in a process of its own.
+"""Computes a diff or a znode's history for the web console, in a process of its own.
 
 Both can take seconds of CPU time, which a thread would take from the replica's loop. The process
 reads one job as JSON from standard input, and writes the result to standard output.
@@ -99,7 +99,7 @@ def _change(change: "ZnodeChange", *, is_open: bool) -> dict[str, Any]:
 
 def main() -> None:
     """Do one job."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # removes the unpacked backup
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that temporary files are removed
     os.nice(NICENESS)  # type: ignore[attr-defined,unused-ignore]
     job = json.load(sys.stdin)
     if "folder" in job:

@@ -23,7 +23,7 @@ from coord.tasks.sockets import listen
 
 
 def editing_rules(config: Config) -> EditingRules:
-    """Return who may edit, and under which host names: those of the file, and this host's."""
+    """Return who may edit, and under which host names: the configured ones and this host's."""
     own = (config.admin_address, config.own.peer, config.own.client)
     hosts = (socket.gethostname(), *(each.host for each in own if each))
     return EditingRules(
@@ -83,7 +83,6 @@ class AdminSite:
         return page(request.path, self._monitoring.status())
 
     def _contained(self, chore: Chore) -> float:
-        """Do a chore whose failure must not end the replica."""
         with self._monitoring.containment:
             return chore()
         return 1.0

@@ -1,28 +1,28 @@
-"""Decides whether a log write runs in the loop or in a thread.
+"""Decides whether a log write runs in the replica's event loop or in a thread.
 
 Handing a write to a thread and back costs processor time and a fraction of a millisecond each way.
 A write in the loop blocks all clients, and cannot overlap with other writes. So the loop writes to
 a quick disk, and a thread to a slow one.
 
-In between, the loop writes only if it rarely has other work: another write, a read, or a message
-from a replica with a quicker disk. Only a thread's write shows all such work, and only the loop's
-write shows the disk's true speed. So after 200 writes the other way gets a short trial.
+At a speed in between, the loop writes only if other work rarely waits for it: another write, a
+read, or a peer's message. That work can be measured only while a thread writes, and the disk's true
+speed only while the loop writes. So after 200 writes, the way not in use gets a short trial.
 """
 
 from typing import Final
 
 QUICK_MS: Final = 1
-"""A write that takes no longer always runs in the loop."""
+"""Writes up to this duration run in the loop."""
 SLOW_MS: Final = 5
-"""A longer write always runs in a thread. The hand-over is cheap compared with it."""
+"""Writes above this duration run in a thread. The hand-over is cheap compared with them."""
 BEARABLE_SHARE: Final = 0.25
-"""In between, other work may wait for the loop during this share of a write."""
+"""Between those limits, the loop writes if other work waits during at most this share of a
+write."""
 QUEUED_SHARE: Final = 0.2
-"""A write was queued if the gap before it is less than this share of its duration."""
+"""A write counts as having waited if the gap before it is less than this share of its duration."""
 WRITES_BEFORE_ANOTHER_LOOK: Final = 200
 LOOK_WRITES: Final = 8
-"""The number of writes in a trial of the thread. One would say little about the loop's other
-work."""
+"""The length of a trial in the thread. One write would say little about the loop's other work."""
 _SHARE_WEIGHT: Final = 0.1
 SLOWER_MS: Final = 0.1
 """One slow write raises the estimate by at most this. On a busy machine all writes are slow, and

@@ -1,8 +1,8 @@
-"""Contains internal errors, and logs each once with its place in the code.
+"""Keeps a bug from ending the replica where that is safe, and logs it once with its place.
 
 An error while applying entries or handling a peer's message puts the state at risk, so nothing
 catches it and the replica ends. An error caused by one connection closes only that connection.
-Otherwise its client would retry the request at the next replica, and end one after the other.
+Otherwise its client would retry the request elsewhere, and end one replica after the other.
 """
 
 import time

@@ -1,4 +1,4 @@
-"""Chores on the data folder: watch its files, and keep two records in it up to date."""
+"""Periodic jobs on the data folder: notice lost files, cache addresses, record lost disks."""
 
 import json
 import os
@@ -50,11 +50,11 @@ class OpenFiles:
         self.warning = ""
 
     def look(self) -> float:
-        """Log any change; a chore."""
+        """Log it if files have gone or come back. Return the seconds until the next call."""
         found = {name: self._found(name) for name in self._names()}
         # New names appear when the tree is replaced, or the write-ahead file is created.
         self._known = {name: self._known.get(name) or now for name, now in found.items()}
-        self._known[IDENTITY] = found[IDENTITY]  # it is not held open, and may be rewritten
+        self._known[IDENTITY] = found[IDENTITY]  # not held open, so a new inode is harmless
         gone = [name for name, now in found.items() if not now or now != self._known[name]]
         before, self.warning = self.warning, self._explained(gone) if gone else ""
         if self.warning not in (before, ""):
@@ -123,7 +123,7 @@ class AddressFile:
         return LOOK_EVERY_S
 
     def _write(self, addresses: dict[str, list[str]]) -> None:
-        with suppress(OSError):  # the next look tries again
+        with suppress(OSError):  # the next `look` tries again
             with whole_file(self._path) as file:
                 file.write(json.dumps(addresses).encode())
             self._written = addresses
@@ -132,9 +132,9 @@ class AddressFile:
 class LostDisks:
     """Records which other voters have lost their disks.
 
-    With the record, an operator can continue with this replica alone by removing the others from
-    its file. Nothing is added while the file names no others: that file may only be older than the
-    ensemble's growth, and would then look like such a removal.
+    With this record, an operator can continue with this replica alone, by removing the others from
+    its configuration file. Nothing is recorded while that file names no others (`is_alone`): it may
+    just date from before the ensemble grew, and the next start would mistake that for a removal.
     """
 
     def __init__(self, replica: Replica, folder: Path, *, is_alone: bool) -> None:

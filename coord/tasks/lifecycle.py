@@ -1,4 +1,4 @@
-"""A replica's start and end. A signal cuts their waits short."""
+"""The steps of a replica's start and shutdown. A signal interrupts any wait in them."""
 
 import gc
 import os
@@ -27,7 +27,7 @@ T = TypeVar("T")
 HAND_OVER_S: Final = 2.0
 POLL_S: Final = 0.01
 WARM_UP_AFTER_S: Final = 0.05
-"""The first clients are served before that."""
+"""`warm_up` waits this long, so that the first clients are served first."""
 GARBAGE_OBJECTS: Final = 50_000
 """The garbage collector's first threshold. It is high because little here is cyclic."""
 LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
@@ -56,7 +56,7 @@ def log_start(
 
 def finish_loading() -> None:
     """Import LATE_IMPORTS, then hide all objects from the collector: they live until the end."""
-    with suppress(ImportError, OSError):  # the answer that needs the module will report this
+    with suppress(ImportError, OSError):  # a request that needs the module will report the error
         for name in LATE_IMPORTS:
             import_module(name)
     gc.collect()
@@ -65,7 +65,7 @@ def finish_loading() -> None:
 
 
 async def warm_up() -> None:
-    """Complete the classes that an election needs, one by one; a fail-over would wait 5 ms."""
+    """Build the lazy classes that an election needs; else the first fail-over spends 5 ms on it."""
     await trio.sleep(WARM_UP_AFTER_S)
     for cls in frozen.incomplete():
         if cls.__module__.startswith(("coord.consensus.", "coord.replica.messages")):
@@ -102,11 +102,12 @@ async def before_a_signal(
     service_manager: ServiceManager,
     signals: AsyncIterator[int],
 ) -> T | None:
-    """Return the result of `wait`, or None on a signal. Extends the start timeout meanwhile."""
+    """Return the result of `wait`, or None on a signal. Meanwhile, extend systemd's timeout."""
 
     async def extend_timeout() -> None:
         while True:
-            await trio.sleep(1)  # most starts do not wait, and a failed one would keep this status
+            # Sleep first, or a start that fails at once would keep showing this status.
+            await trio.sleep(1)
             service_manager.look(serves=False, status=status, now=time.monotonic())
 
     return await _until_signal(signals, wait, extend_timeout)

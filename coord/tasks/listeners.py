@@ -1,7 +1,6 @@
 """Accepts clients and peers, and runs their TLS handshakes.
 
-A peer port can accept plain and TLS links at once, because a frame and a handshake begin with
-different bytes.
+A peer port can accept both plain and TLS connections, because their first bytes differ.
 """
 
 import contextlib
@@ -30,13 +29,13 @@ from coord.tasks.tls import HandshakeError, Handshakes, Stream, speaks_tls
 from coord.wire.records import Id
 
 ACCEPT_AT_ONCE: Final = 100
-"""Connections accepted in one round, so that a storm of them does not starve other work."""
+"""The most connections accepted in a row, so that a storm of them does not starve other work."""
 NO_DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE})
 SCARCE: Final = NO_DESCRIPTORS | {errno.ENOSPC, errno.ENOMEM, errno.ENOBUFS}
 """The errors of an exhausted resource. Any other error means that the caller has gone."""
 LOOK_AGAIN_S: Final = 0.2
 SUBJECT_LENGTH_MAX: Final = 1024
-"""A longer certificate subject gives no identity, because it would travel with each write."""
+"""A longer certificate subject is not used as an identity: each write would have to carry it."""
 
 Handshake = Callable[[socket.socket, str], Awaitable[None]]
 
@@ -92,7 +91,7 @@ class Listener:
             )
 
     def _turn_away(self) -> None:
-        """Accept and close a caller with the spare descriptor, or epoll reports it for ever."""
+        """Free the spare descriptor to accept and close a caller, or epoll reports it for ever."""
         os.close(self._spare)
         with contextlib.suppress(OSError):
             self._socket.accept()[0].close()
@@ -125,7 +124,7 @@ class Listeners:
         self._replica = replica
         self._complain = Complaints(warn).say
         tls = config.tls
-        # `Reporter` logs a bad renewal, so it is ignored here.
+        # `Reporter` logs it if renewed certificates are unusable, so that is ignored here.
         self._contexts = Renewed(tls.paths, partial(contexts, tls), lambda _: None) if tls else None
         self._client_handshakes = Handshakes()
         self._nursery = nursery
@@ -150,7 +149,7 @@ class Listeners:
         self._hears_peers = True
 
     def follow_members(self) -> float:
-        """Open the peer port once there are other members, and dial them; a chore."""
+        """Open the peer port once there are other members, and dial them. Runs periodically."""
         if self._replica.node.others and not self._hears_peers:
             try:
                 self._listen_to_peers()
@@ -160,7 +159,6 @@ class Listeners:
         return LOOK_AGAIN_S
 
     async def _check_own_name(self, warn: Callable[[str], None]) -> None:
-        """Warn if this replica's name resolves to loopback here, where no peer can reach it."""
         name = self._config.places.get("peer")
         others = [other.peer for other in self._config.replicas if other.id != self._config.id]
         if name is not None and name.ip is None and await is_hidden(name, others):

@@ -8,15 +8,16 @@ from coord.storage.environment import volume_bytes
 
 LOG_KEPT_ENTRIES: Final = 10_000
 ENTRY_WORTH_BYTES: Final = 10_000
-"""A large tree keeps more: one entry for this many of its bytes. Applying an entry is no slower
-than fetching that much of the tree, and over a slow network a large tree takes hours."""
+"""With a large tree the log keeps more: one entry per this many bytes of the tree. Applying an
+entry is no slower than fetching that much of a snapshot, which on a slow network can take hours."""
 LOG_KEPT_BYTES: Final = 16 << 20
 """The limit in bytes is this, or LOG_KEPT_SHARE of the tree if that is more. A replica that lags
 further gets a snapshot, which is then smaller than the entries."""
 LOG_KEPT_SHARE: Final = 0.25
 LOG_VOLUME_SHARE: Final = 8
-"""The log keeps at most an eighth of its volume. Entries may take twice their size on disk, and a
-restart may double their number: that makes half. The rest is for newer entries and the reserve."""
+"""The kept entries fill at most an eighth of the log's volume. On disk they may take twice their
+size, and a restart may double their number: that makes half. The rest is for newer entries and the
+disk reserve."""
 SEGMENT_ENTRIES: Final = 64
 """Entries are trimmed in segments, because trimming one with each write doubles the write's
 cost."""
@@ -24,11 +25,11 @@ SEGMENT_BYTES: Final = 1 << 20
 
 
 class LogRetention:
-    """Tracks the newest entries in segments, which are given up whole."""
+    """Groups the newest entries into segments, and decides which segments may be trimmed."""
 
     def __init__(self, log_path: Path) -> None:
         self.given_up = 0
-        """Lagging replicas get no entry up to this index from the log."""
+        """The log may be trimmed up to this index."""
         self._segments: deque[tuple[int, int]] = deque()
         """The last index and the size of each kept segment."""
         self._bytes = 0

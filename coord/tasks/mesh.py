@@ -1,12 +1,13 @@
-"""Keeps a link to every other member: dials, takes accepted sockets, and replaces dead links.
+"""Keeps a link (a TCP connection) to every other replica: dials, accepts, replaces dead links.
 
 Of two replicas, the one with the higher id dials; the other dials too if no link arrives. The
-ensemble's configuration says whom to dial, or the file until there is one. A replica may have
-moved, so its addresses from both are tried.
+ensemble's configuration says whom to dial; before the replica has one, its configuration file does.
+A peer may have moved, so its addresses from both are tried. A link begins with a Hello message from
+each side. A peer that accepts the connection but sends no Hello is called mute.
 
-A link falls silent (`coord.replica.silence`) if it is dead, but also if the peer is paused. A probe
-tells the two apart: it is a new connection that the peer closes without a Hello. If the peer
-answers the probe and the link stays silent, the link is closed and dialled again.
+A link falls silent if it is dead, but also if the peer is paused. A probe tells the two apart: it
+is a new connection, which only a running peer reacts to. If the peer reacts to the probe and the
+link stays silent, the link is closed and dialled again.
 """
 
 import contextlib
@@ -46,9 +47,11 @@ paused or wait for its disk, and a new link would resend all that is in flight."
 HELLO_S: Final = 10.0
 """An accepted link is closed if no Hello arrives within this time."""
 PROBE_S: Final = 1.5
-"""A probe's timeout. It is below DIAL_TIMEOUT_S, whose expiry would look like an answer."""
+"""A probe's timeout. It is below DIAL_TIMEOUT_S, or a TLS handshake that times out would count as a
+reaction."""
 DIAL_BACK_S: Final = 1.0
-"""The pause between dials to a replica that should dial itself, but may not know the address."""
+"""The pause between dials to a higher id. That replica should dial, but may not know our
+address."""
 REFUSED_PAUSE_S: Final = 1.0
 """The pause after a bad certificate or an unknown name, which nobody fixes at once."""
 MUTE: Final = (
@@ -77,7 +80,7 @@ class Mesh:
         self._nursery = nursery
         self._contexts = contexts
         self.handshakes = Handshakes()
-        """Clients have their own, so that their unfinished handshakes keep no peer out."""
+        """Separate from those of clients, whose unfinished handshakes must not keep a peer out."""
         self._silence_ms = max(SILENCE_MIN_MS, 2 * config.election_ms)
         self._dialing: dict[int, trio.CancelScope] = {}
 
@@ -115,7 +118,6 @@ class Mesh:
         return list(dict.fromkeys(found))
 
     async def _keep_link(self, other: int, scope: trio.CancelScope) -> None:
-        """Dial a replica, wait until the link is lost, and dial again."""
         links = self._replica.links
         pause_s = DIAL_BACK_S if other > self._config.id else DIAL_AGAIN_S
         with scope:
@@ -127,7 +129,7 @@ class Mesh:
                     await _socket_of(link).closed.wait()
                     # After a silence, the peer may not know that the link is gone, so dial soon.
                     await trio.sleep(min(pause_s, 3 * DIAL_AGAIN_S) if link.is_silent else pause_s)
-                elif other in links.mute:  # Hellos would pile up at a paused replica
+                elif other in links.mute:  # only probe: Hellos would pile up at a paused replica
                     await self._probe_until(other, lambda: other in links.ready)
                 else:
                     await trio.sleep(REFUSED_PAUSE_S if has_fault else pause_s)
@@ -137,10 +139,10 @@ class Mesh:
         links, faults = self._replica.links, set[str]()
         for place in self._places(other):
             if other in links.ready:
-                names.learn(place.host)  # this side may have to dial next time
+                names.learn(place.host)  # resolve it now, in case this side has to dial later
             elif fault := await self._link_once(other, place):
                 faults.add(fault)
-                if fault != MUTE or other in links.mute:  # a starting replica is mute once
+                if fault != MUTE or other in links.mute:  # the first time, it may just be starting
                     self._complain(f"no link to replica {other} at {place}: {fault}")
         if MUTE in faults and other not in links.ready:
             links.mute.add(other)
@@ -184,12 +186,12 @@ class Mesh:
             return closed.is_set() or not link.is_silent or link.quiet_since_ms != since_ms
 
         await self._probe_until(link.peer, is_over)
-        await trio.sleep(DIAL_AGAIN_S)  # a peer that just resumed answers on the link, too
+        await trio.sleep(DIAL_AGAIN_S)  # a peer that just resumed needs time to answer on the link
         if not is_over():
             self._close(link)
 
     async def _probe_until(self, other: int, is_over: Callable[[], bool]) -> None:
-        """Probe a replica until it answers, `is_over()` holds, or the silence limit passes."""
+        """Probe a replica until it reacts, `is_over()` is true, or `_silence_ms` have passed."""
         with trio.move_on_after(self._silence_ms / 1000):
             while not is_over():
                 for place in self._places(other):
@@ -252,11 +254,10 @@ class Mesh:
         return any(names_host(tls.certificate, host) for host in hosts)
 
     def _refused(self, link: Link, error: PeerMessageError) -> None:
-        """Close a link that has sent a malformed message."""
         address = link.transport.address
         if link.ready:
             self._warn(f"replica {link.peer} at {address}: {error}")
-        else:  # a stranger may repeat this at will
+        else:  # a stranger may repeat this at will, so log it only once
             self._complain(f"refused a link from {host_of(address)}: it is not a replica")
         link.transport.close()
 

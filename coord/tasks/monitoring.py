@@ -31,7 +31,7 @@ NOT_COMPILED: Final = _of_build("not_compiled.txt")
 
 
 class Monitoring:
-    """Joins a replica's figures with those of its reporter, its open files and its backups."""
+    """Combines a replica's figures with its warnings and the progress of its backups."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
-"""Asks the other replicas for their figures and their clients, when a console needs them.
+"""Asks the other replicas for their figures and their clients, when the web console needs them.
 
-It sends four-letter words to their client addresses, which every release answers. It uses TLS if
-this replica takes clients only over TLS.
+It sends four-letter words to their client addresses, over TLS if this replica takes clients only
+over TLS. A row is one replica's figures, from `tell`: coord's extended `mntr`.
 """
 
 import math
@@ -27,7 +27,8 @@ ANSWER_WITHIN_S: Final = 2.0
 ANSWER_BYTES_MAX: Final = 4 << 20
 """Enough for the list of 40,000 clients."""
 TELL_AGAIN_S: Final = 60.0
-"""An older release does not know `tell`. It is asked with `mntr` for this long."""
+"""An older release does not know `tell`. It is asked with `mntr` for this long, then tried
+again."""
 _CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
 _NUMBERS: Final = {*FIGURES.values(), "coord_epoch", "coord_leader", "coord_applied_index"}
 
@@ -99,7 +100,7 @@ class Neighbours:
             if row.get("coord_replica") != str(member.id) or not has_numbers:
                 row = {"fault": "the answer there is not this replica's"}
             elif count := row.get(FIGURES["clients"]):
-                row[FIGURES["clients"]] = str(int(count) - 1)  # this connection is no client
+                row[FIGURES["clients"]] = str(int(count) - 1)  # leave out our own connection
         return row | {"address": member.client_address}
 
     async def _clients(self, member: EnsembleMember) -> dict[int, Whereabouts] | None:
@@ -108,7 +109,7 @@ class Neighbours:
         except ConnectionError:
             return None
         if answer != b"\n" and not answer.endswith(b")\n\n"):
-            return None  # it does not serve, its file does not allow the word, or the list is cut
+            return None  # the replica does not serve, does not allow `cons`, or cut the list off
         clients = {}
         for place, found in enumerate(_CONNECTION.finditer(answer), 1):
             address = found[1].decode(errors="replace")

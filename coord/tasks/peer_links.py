@@ -1,4 +1,4 @@
-"""Sockets between replicas: frames of a 4-byte length and a message."""
+"""Sends and receives frames between replicas. A frame is a 4-byte length and a message."""
 
 from collections.abc import Callable
 from struct import Struct
@@ -18,13 +18,13 @@ LENGTH: Final = Struct(">I")
 FRAME_BYTES_MAX: Final = 64 << 20
 """Several times the largest batch or snapshot chunk."""
 HELLO_BYTES_MAX: Final = 64 << 10
-"""The limit on an unfinished frame before the Hello, which is far shorter."""
+"""The limit on a frame until the peer has sent its Hello: the first message, and far shorter."""
 NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
 """A replica of any release closes the connection without a reply when it reads this."""
 
 
 class PeerSocket:
-    """One link's socket; the transport of a `Link`."""
+    """The socket of a `Link`, the connection to one other replica."""
 
     __deletable__ = ("link",)
 

@@ -37,7 +37,7 @@ class Poller:
         self.woken: deque[Handler] = deque()
         """The handlers that the next `flush_all` flushes."""
         self.share_bytes = RECEIVE_BYTES
-        """The most bytes to read from one client, so that more clients make no round longer."""
+        """The most bytes to read from one client: all ready sockets share one budget per poll."""
 
     def fileno(self) -> int:
         """Return a descriptor that is readable when any handler is ready; -1 if none exists."""

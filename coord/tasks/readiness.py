@@ -21,7 +21,8 @@ BROKEN: Final = 0x08 | 0x10
 TURN_S: Final = 0.005
 """How long a wait may block Trio's thread if it cannot see whether Trio has work."""
 _ALL: Final = 1 << 30
-"""No limit on events. A poll that only waits must not advance the descriptors' turns."""
+"""No limit on events. With a limit, a poll that only waits would change whom the next one
+reports."""
 
 
 class Readiness(Protocol):
@@ -91,7 +92,7 @@ class SelectorReadiness:
             self._selector.unregister(descriptor)
 
     def poll(self, seconds: float, most: int) -> list[tuple[int, int]]:
-        """Return the ready descriptors. If there are too many, they take turns to bound memory."""
+        """Return at most `most` ready descriptors, to bound memory; round-robin if more are."""
         ready: dict[int, int] = {}
         for key, found in self._selector.select(seconds):  # kqueue reports each direction apart
             events = READ if found & selectors.EVENT_READ else 0
@@ -134,8 +135,8 @@ def _wait_in_trios_stead(readiness: Readiness) -> bool:
 class Doze:
     """Lets an idle replica wait in the kernel while no other Trio task needs the thread.
 
-    After a pause the processor's caches are cold, and one turn of Trio's scheduler costs 0.25 ms:
-    more than a heartbeat or a ping. Create this object in the task that waits.
+    That bypasses Trio's scheduler, one pass of which costs 0.25 ms on cold processor caches: more
+    than handling a heartbeat or a ping. Create this object in the task that waits.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -157,8 +158,8 @@ class Doze:
 def seconds_free() -> float:
     """Return how long no other task needs Trio's thread, unless an outside event arrives.
 
-    Trio's public statistics miss the tasks still to run in this turn, and cost a fifth of an idle
-    replica's time. They are only the fallback for a Trio whose scheduler has changed.
+    This reads Trio's internals. Its public statistics miss tasks that the scheduler is about to
+    run, and cost a fifth of an idle replica's time. They are the fallback if the internals change.
     """
     try:
         current: Any = trio.lowlevel.current_task()

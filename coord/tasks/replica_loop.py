@@ -1,7 +1,8 @@
-"""The loop of one replica: wait, handle all ready sockets, advance, send, write the log.
+"""The event loop of one replica. One Trio task runs it, and all that it calls is synchronous.
 
-One Trio task runs the loop, and all that it calls is synchronous. `disk_waits` decides whether a
-log write runs here or in a thread.
+Each round waits for input, handles all ready sockets, lets the replica act, sends its output, and
+writes the log. The replica requests log writes as numbered `Persist` records. `disk_waits` decides
+whether a write runs here or in a thread.
 """
 
 import time
@@ -27,10 +28,10 @@ LINGER_S: Final = 0.003
 """After work, the loop blocks in the kernel this long for more. Suspending and waking a Trio task
 costs more than a small request, and peers and disks usually answer within this time."""
 GROUP_COMMIT_LINGER_S: Final = 0.001
-"""The same while a batch waits for more writes, which it does for milliseconds only."""
+"""Replaces LINGER_S while a batch waits for more writes, which it does for milliseconds only."""
 CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # type: ignore[attr-defined,unused-ignore]
-"""This clock runs while the machine sleeps. On one that stops, a lease would outlive its sessions.
-On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
+"""A clock that runs on while the machine sleeps. Otherwise a replica would wake up trusting a lease
+that has expired. On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
 
 
 class ReplicaLoop:
@@ -54,11 +55,8 @@ class ReplicaLoop:
         self._last_round_ms = 0
         self._was_ready = False
         self._alarm = trio.CancelScope()
-        """Ends the loop's sleep."""
-
         self._unwritten: list[Persist] = []
         self._handed_out = 0
-        """The number of the replica's newest Persist."""
         self._under_way: deque[tuple[int, float]] = deque()
         """The log writes in flight: the number of the last Persist in each, and its start time."""
         self._is_held = False
@@ -139,7 +137,6 @@ class ReplicaLoop:
         return filling or self._may_write or replica.can_go_on
 
     def _take(self, persists: tuple[Persist, ...]) -> None:
-        """Queue a round's log writes, and send its output."""
         if persists:
             self._unwritten += persists
             self._handed_out = persists[-1].number
@@ -181,8 +178,7 @@ class ReplicaLoop:
             self._report_durable()
             return
         group_commit.writes_at_once = len(self._writers) if log.writes_ahead else 1
-        # In the loop, this write would have waited for those in flight, so they count as waited
-        # for.
+        # Tell `DiskWaits` that this write would have waited for those in flight, without threads.
         self._wanted_since = 0.0 if is_alone else self._under_way[0][1]
         writer = next(writer for writer in self._writers if not writer.busy)
         writer.submit(log.commit, lambda _none: self._written_in_thread(begun))
@@ -194,7 +190,7 @@ class ReplicaLoop:
         self._report_durable()
 
     def _report_durable(self) -> None:
-        """Report each write that is flushed, together with all before it, as durable."""
+        """Report a flushed write as durable once all writes before it are flushed too."""
         self._log.finish()
         while len(self._under_way) > self._log.under_way:
             number, begun = self._under_way.popleft()

@@ -21,15 +21,15 @@ from coord.tasks.service_manager import ServiceManager
 from coord.wire.address import certified_name
 
 LOOK_EVERY_S: Final = 0.25
-"""One look costs about 0.1 ms."""
+"""The interval between checks for changes. One check costs about 0.1 ms."""
 DIFFERS: Final = "the configuration file differs from the ensemble's configuration"
 CERTIFICATES_EVERY_S: Final = 60.0
 """One check of the certificates takes about 30 ms in a thread."""
 CHANGES_EVERY_S: Final = 1.0
 KEPT: Final = "the previous certificates stay in use: "
 DRIFT_MS: Final = 5000
-"""The file is compared after this long of serving. Moved replicas have announced themselves by
-then."""
+"""The configuration file is compared with the ensemble's configuration after this long of serving.
+By then, replicas that have moved have announced their new addresses."""
 EVENTS_KEPT: Final = 100
 LASTING_S: Final = 10.0
 CLOCKS_APART_MS: Final = 5000
@@ -46,7 +46,7 @@ class LastingTrouble:
         self.is_there = False
 
     def look(self, *, is_seen: bool, now: float) -> Iterator[Line]:
-        """`now` counts only the seconds in which this process ran."""
+        """Yield a line if the trouble has begun or ended. `now` excludes pauses of this process."""
         self._lasted_s += now - (self._looked or now)
         self._lasted_s *= is_seen
         self._looked = now
@@ -60,9 +60,9 @@ class LastingTrouble:
 class FileComparison:
     """The differences between the configuration file and the ensemble's configuration.
 
-    They are found once, when this replica begins to serve. Later changes of the ensemble are
-    deliberate, and a joining replica took its members from the ensemble. A difference can still
-    disappear: a replica that starts at a new address announces it.
+    They are found once, when this replica begins to serve, because later changes of the ensemble
+    are deliberate. A replica that joined is not checked: it took its members from the ensemble. A
+    difference can still disappear, when a replica that has moved announces its new address.
     """
 
     def __init__(self, config: Config, replica: Replica) -> None:
@@ -70,7 +70,6 @@ class FileComparison:
         self._replica = replica
         self._serves_since_ms = 0
         self._compared: Configuration | None = None
-        """The ensemble's configuration at the last comparison."""
         self._differences: tuple[str, ...] = ()
 
     @property
@@ -104,7 +103,6 @@ class Reporter:
         tell: Callable[[Line], None],
         is_writing: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`is_writing` tells whether a log write is in flight."""
         self._replica = replica
         self._is_writing = is_writing
         self._log_syncs = 0
@@ -170,13 +168,13 @@ class Reporter:
         self._tell(Line(Level.INFO, text))
 
     def report(self) -> float:
-        """Log the changes and notify the service manager; a chore."""
+        """Log changes, and notify the service manager. Return the seconds until the next call."""
         if not self._is_over:
             try:
                 self.look()
             except OWN_FAULTS as error:  # a bug in logging must not end the replica
                 self._complaints.say(f"the log is not complete: {described(error)}")
-            self._service_manager.look(  # its watchdog would end a silent replica
+            self._service_manager.look(  # even after an error, or its watchdog ends the replica
                 serves=self._replica.serves,
                 status=self._event_log.summary,
                 now=time.monotonic(),
@@ -214,9 +212,9 @@ class Reporter:
 
 
 async def _changed(files: CredentialFiles, known: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
-    """Return the files' stamps once they have changed, or after CERTIFICATES_EVERY_S.
+    """Return the files' stamps (from `stat`) once they have changed, or after CERTIFICATES_EVERY_S.
 
-    The stamps must be stable for one look, because the files are replaced one after the other.
+    Two checks in a row must agree, because the files are replaced one after the other.
     """
     seen = known
     with trio.move_on_after(CERTIFICATES_EVERY_S):

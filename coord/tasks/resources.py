@@ -16,13 +16,14 @@ from coord.storage.environment import LOG, volume_bytes
 from coord.storage.storage import Storage
 
 DISK_EVERY_S: Final = 0.05
-"""A disk takes a few hundred megabytes a second at most, and the reserve is larger than that."""
+"""A disk writes a few hundred megabytes a second at most, so it cannot fill the space that the
+replica keeps in reserve between two measurements."""
 ROOMY_EVERY_S: Final = 1.0
 ROOMY_BYTES: Final = 8 << 30
 
 
 class DiskSpace:
-    """A chore that reports the free space of the data and log volumes to `DiskReserve`."""
+    """Reports the free space of the data and log volumes to `DiskReserve`."""
 
     def __init__(self, storage: Storage, room: DiskReserve) -> None:
         self._storage = storage
@@ -33,7 +34,7 @@ class DiskSpace:
             self._has_log_volume = (folder / LOG).stat().st_dev != folder.stat().st_dev
 
     def look(self) -> float:
-        """Measure the volumes. Return the pause until the next look: short if one may fill soon."""
+        """Measure the volumes. Return the seconds until the next call: few if one may fill soon."""
         storage, tree = self._storage, self._storage.tree
         with contextlib.suppress(OSError):  # the previous figures stay
             # `ulimit -v` may limit the tree's file more than its volume does.
@@ -48,9 +49,9 @@ class DiskSpace:
 
 
 MEMORY_EVERY_S: Final = 3.0
-"""One look costs about 20 µs."""
+"""One measurement costs about 20 µs."""
 WORTH_BYTES: Final = 8 << 20
-"""Trimming is tried when the process has grown this much above its smallest size."""
+"""`trim` is tried when the process has grown this much above its smallest size."""
 SHARE: Final = 0.001
 """Trimming gets at most this share of the time. In a large fragmented heap it takes 50 ms."""
 
@@ -72,7 +73,7 @@ def trim() -> None:
 
 
 class MemoryTrimmer:
-    """A chore that returns freed memory to the system.
+    """Periodically returns freed memory to the system.
 
     glibc keeps free memory that lies below a live object, so one small object can pin a hundred
     megabytes of replies. `malloc_trim` returns all free pages. Other allocators need no help.
@@ -120,7 +121,7 @@ def client_descriptors() -> int:
 
 
 STARTED_S = time()
-"""This module is imported while a replica starts."""
+"""Close to the start of the process, because a replica imports this module as it starts."""
 
 
 def process_usage() -> ProcessStats:

@@ -1,7 +1,7 @@
 """Reports a replica's state by sd_notify, to systemd or any other service manager.
 
-Datagrams go to NOTIFY_SOCKET, if that is set. Sending never blocks: a datagram that the socket does
-not take is repeated at the next look.
+Datagrams go to NOTIFY_SOCKET, if that is set. Sending never blocks: the next call of `look` repeats
+a datagram that the socket did not take.
 """
 
 import os

@@ -136,7 +136,6 @@ async def is_hidden(name: Address, others: Iterable[Address]) -> bool:
 
 
 async def _is_loopback(address: Address) -> bool | None:
-    """None if the name is not known."""
     with contextlib.suppress(UnknownNameError):
         hosts = [place[0].partition("%")[0] for _, place in await _resolve(address)]
         return all(ipaddress.ip_address(host).is_loopback for host in hosts)
@@ -157,7 +156,7 @@ def _places(ips: Iterable[str], port: int) -> list[tuple[int, Any]]:
 
 
 async def _first_connected(family: int, place: Any) -> socket.socket | None:
-    """Start a new attempt every ATTEMPT_EVERY_S. The first that succeeds or fails decides."""
+    """Start a new attempt every ATTEMPT_EVERY_S. Return the outcome of the first that ends."""
     answers: list[socket.socket | None] = []
 
     async def attempt(scope: trio.CancelScope) -> None:

@@ -1,14 +1,14 @@
-"""TLS for the poller's sockets, with `ssl.SSLObject` over memory buffers.
+"""TLS for the sockets in the replica's epoll (the poller), with `ssl.SSLObject` over buffers.
 
 `TlsSocket` reads like a non-blocking socket, and `coord.tasks.buffers` sends over both kinds. So
-client connections and links use the same code with and without TLS.
+connections to clients and peers use the same code with and without TLS.
 
 Rules
-1. The handshake reads one record at a time. The bytes behind it stay in the kernel, and wake the
-   poller when it takes the connection over.
-2. Afterwards, every read is decrypted completely, so no data wait here without an event.
-3. A handshake costs about a thousand small requests. Each runs in its own task, and they take turns
-   with the replica's loop. So a fleet that connects at once delays no heartbeat.
+1. The handshake reads one record at a time. The bytes that follow the handshake stay in the kernel,
+   and wake the poller when it takes the connection over.
+2. Afterwards, every read is decrypted completely, because epoll cannot report data that wait here.
+3. A handshake costs as much as a thousand small requests. Handshakes advance one at a time, and the
+   replica's loop runs in between. So a fleet that connects at once delays no heartbeat.
 """
 
 import contextlib
@@ -23,8 +23,7 @@ from coord.credentials import CredentialError, CredentialFiles, contexts, subjec
 from coord.pem import reason_of
 
 RECEIVE_BYTES: Final = 64 << 10
-"""The size of one read. With an unfinished record, its plain text still fits the poller's
-buffer."""
+"""The size of one read. Decrypted, with the previous read's rest, it fits the caller's buffer."""
 RECORD_HEADER_BYTES: Final = 5
 RECORD_BYTES_MAX: Final = (16 << 10) + 2048
 """The limit of TLS 1.2; that of 1.3 is lower."""
@@ -35,7 +34,7 @@ _view = memoryview(_buffer)
 
 
 async def await_certificate(files: CredentialFiles, warn: Callable[[str], None]) -> None:
-    """Wait until the replica's certificate is valid (rule 4 of `coord.credentials`); warn once."""
+    """Wait, with one warning, while the replica's certificate is not valid yet."""
     is_said = False
     while True:
         try:
@@ -218,7 +217,7 @@ async def speaks_tls(sock: socket.socket) -> bool:
 
 
 class Handshakes:
-    """Runs handshakes in turns (rule 3), and limits their number."""
+    """Advances handshakes one at a time (rule 3), and limits their number."""
 
     def __init__(self, under_way_max: int = UNDER_WAY_MAX) -> None:
         self._under_way_max = under_way_max

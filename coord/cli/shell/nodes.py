@@ -58,7 +58,6 @@ async def create(shell: Shell, given: Arguments) -> None:
 
 
 def _checked(data: bytes, given: Arguments) -> bytes:
-    """With --json, refuse data that the client's `typed` would refuse."""
     if "-json" in given.flags:
         try:
             from_json(data)

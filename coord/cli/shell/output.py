@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from prompt_toolkit.patch_stdout import StdoutProxy
 
 REDRAW_S: Final = 0.1
-"""The pause before each drawing, including the first: a quick command shows no bar."""
+"""The pause before each drawing of the bar, including the first: a quick command shows none."""
 WIDTH: Final = 30
 ERASE: Final = "\r\x1b[K"
 

@@ -80,7 +80,7 @@ async def redo(shell: Shell, given: Arguments) -> None:
     if not 0 <= number < len(shell.history) - 1:
         raise UsageError(f"there is no line {number}")
     line = shell.history[number]
-    if split(line)[0][0] == "redo":  # a failed one, which might now repeat itself forever
+    if split(line)[0][0] == "redo":  # a failed `redo` stays in the history, and could loop
         raise UsageError(f"line {number} is a redo itself")
     shell.history.pop()  # as in zkCli.sh, the history gets the repeated line instead of `redo`
     await shell.run_line(line)

@@ -156,7 +156,6 @@ class Shell:
             self._fail(WRONG, "ValueError", str(_first(group)))
 
     def _tell_state(self, state: State) -> None:
-        """At a prompt, say when the connection is lost or made."""
         if self.output.aside is not None and state is not State.CLOSED:
             self.output.event(state.name.title().replace("_", ""), self.connection.hosts)
 

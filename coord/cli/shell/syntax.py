@@ -6,7 +6,7 @@ from typing import Any
 from coord.frozen import frozen
 
 Action = Callable[[Any, "Arguments"], Awaitable[None]]
-"""Runs a command in a `Shell`, which cannot be imported here."""
+"""Runs a command. The first argument is the `Shell`, which cannot be imported here."""
 
 
 class UsageError(Exception):
@@ -46,7 +46,7 @@ class ShellCommand:
     options: str
     """Option names without their first dash. A colon means that a value follows."""
     words: tuple[int, int]
-    """The least and the greatest number of other words."""
+    """The least and the greatest number of arguments that are not options."""
 
     def read(self, words: Sequence[str]) -> Arguments:
         """Separate options from words. Raises UsageError.

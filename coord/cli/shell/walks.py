@@ -24,7 +24,7 @@ class WalkedPath(NamedTuple):
     is_listed: bool = False
     """Whether its children were fetched. They then follow it in the walk."""
     error: Exception | None = None
-    """The error of that fetch, raised when it is this path's turn."""
+    """The error of that fetch; raised after all earlier paths are reported."""
 
 
 async def walk(zk: Client, root: str, bar: ProgressBar, take: Callable[[list[str]], None]) -> None:
@@ -163,7 +163,7 @@ async def _conditions(zk: Client, paths: Sequence[str], version: int) -> dict[st
     conditions: dict[str, Hashable] = {}
 
     async def read(path: str) -> None:
-        with suppress(ZooKeeperError):  # the write will hit the error in its turn
+        with suppress(ZooKeeperError):  # the write will report the error, in order
             acl, stat = await zk.get_acls(path)
             conditions[path] = (tuple(acl), version in (-1, stat.aversion))
 

@@ -100,7 +100,7 @@ class Watches:
 
     async def _wait_for_data(self, watch: Watch, path: str, before: Znode | None) -> None:
         after = await anext(watch)
-        # If it was deleted and created again, the first change counts.
+        # If the znode was deleted and created again, report the deletion, as ZooKeeper does.
         if after is None or (before is not None and before.stat.czxid != after.stat.czxid):
             self._tell("NodeDeleted", path)
         else:
