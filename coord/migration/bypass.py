@@ -1,4 +1,8 @@
-"""Finds the old ensemble's clients that bypass the relay, with the four-letter word `cons`."""
+"""Finds clients that still connect straight to the old ZooKeeper ensemble in a live migration.
+
+They should use the *relay*, the proxy that later switches them to coord. The four-letter word
+`cons` lists a server's clients.
+"""
 
 import re
 from collections.abc import Callable, Collection, Sequence
@@ -21,7 +25,7 @@ _CONNECTION: Final = re.compile(
     r"^ \S*/([\w.:%\[\]-]+)\[\d+\]\(.*\bsid=0x([0-9a-f]+),lop=(\w+)", re.MULTILINE
 )
 _WRITES: Final = ("CREA", "DELE", "SETD", "SETA", "MULT", "RECO")
-"""ZooKeeper's names for a connection's last operation."""
+"""How `cons` abbreviates a connection's last operation if that was a write."""
 
 
 @attrs.frozen
@@ -31,7 +35,6 @@ class OldConnection:
     address: str
     session: int
     has_written: bool
-    """Whether its last request was a write."""
 
 
 @attrs.frozen
@@ -76,16 +79,16 @@ class Bypassers:
     _say: Callable[[str], None]
 
     async def census(self) -> Census:
-        """Ask the old servers for these clients."""
+        """Ask the old servers for the clients that bypass the relay."""
         found = await take_census(self._servers)
         return found.without({self._own.session.id, *await self._relay.own_sessions()})
 
     async def tell(self, sentence: str, owner: int = 0) -> None:
-        """Print a sentence, followed by these clients."""
+        """Print a sentence, followed by the clients that bypass the relay."""
         self._say("; ".join([sentence, *(await self.census()).described(owner)]))
 
     async def keep_telling(self) -> None:
-        """Print these clients after each change, because a rare writer does not block a switch."""
+        """Print the bypassing clients when they change: a switch would miss a rare writer."""
         told = None
         while True:
             found = await self.census()

@@ -1,8 +1,9 @@
 """Copies a changing tree from a source ensemble to a target, and keeps the copy up to date.
 
-The client's mirror holds consistent states of the source. The difference between one state and the
-next is written to the target, including Stats. A znode's ACL is read when its Stat shows a new one.
-No watch fires for an ACL change, so `look` rescans the tree.
+A *mirror*, an in-memory copy that a recursive watch keeps current, holds consistent states of the
+source. The difference between one state and the next is written to the target, including Stats. A
+znode's ACL is read when the czxid or aversion in its Stat changes. No watch fires for an ACL
+change, so `look` rescans the tree.
 
 Ephemeral znodes are left out until `adopt`, which gives them owners in the target.
 """
@@ -62,7 +63,7 @@ class Copy:
         self._missed: set[str] = set()
         """Znodes that were deleted or recreated during their transfer, to be copied again."""
         self._unsent: dict[str, str] = {}
-        """Znodes that fit into no request, with the reason."""
+        """Znodes that are too large for a request, with the reason."""
         self._kept: dict[str, KeptAcl] = {}
         self._adopted: list[str] = []
         """The ephemeral znodes that `adopt` has copied, or tried to."""
@@ -117,9 +118,9 @@ class Copy:
     async def late_changes(self) -> AsyncGenerator[set[str], None]:
         """Yield the znodes that clients change in the source from now on, without copying them.
 
-        The source itself deletes ephemeral znodes, and then containers, whose Stats look like those
-        of other parents. So a deletion counts only for a persistent znode that has never had a
-        child.
+        The source itself deletes ephemeral znodes and emptied containers, and a Stat does not tell
+        a container from another parent. So a deletion is reported only for a persistent znode that
+        has never had a child.
         """
         zxid, stats = self.zxid, ((path, znode.stat) for path, znode in self.znodes.items())
         leaves = {path for path, stat in stats if not (stat.ephemeral_owner or stat.cversion)}
@@ -156,7 +157,7 @@ class Copy:
     async def catch_up(self, changed_acls: Iterable[str] = ()) -> None:
         """Copy everything that the source did before this call. Clients must have stopped writing.
 
-        `changed_acls` names the znodes whose ACLs have changed, since no event does.
+        `changed_acls` names the znodes whose ACLs have changed, since no watch reports that.
         """
         await self._source.sync()
         for path in changed_acls:
@@ -263,7 +264,6 @@ class Copy:
         return kept is not None and (kept.czxid, kept.aversion) == (stat.czxid, stat.aversion)
 
     async def _place(self, there: Mapping[str, Znode]) -> None:
-        """Write znodes to the target, parents first."""
         nulls = await self._nulls(there)
         asked = {
             path: Pending(OpCode.PLACE, self._placed(path, znode, is_null=path in nulls))

@@ -1,9 +1,9 @@
 """The relay: a proxy that leads clients to the old ensemble, and after the switch to the new one.
 
 The operator points the clients at the relay one by one. Each reconnects and keeps its session,
-because it still reaches the old ensemble. For the switch the relay shuts briefly, then opens to the
-new ensemble. If a client returns with an old session, the relay rewrites its handshake to name the
-session that replaced it.
+because it still reaches the old ensemble. Meanwhile the znodes are copied to the new ensemble. For
+the switch the relay shuts briefly, then opens to the new ensemble. If a client returns with an old
+session, the relay rewrites its handshake to name the session that replaced it.
 
 Curator and other clients that follow the members in /zookeeper/config would connect straight to the
 old servers and stay there. So until the switch the relay shows that znode as empty, as a standalone
@@ -33,7 +33,7 @@ from coord.wire.requests import CreateRequest, GetDataRequest, SetAclRequest
 
 PIECE_BYTES: Final = 64 << 10
 HANDSHAKE_BYTES_MAX: Final = 1024
-"""A greater length is really a four-letter word."""
+"""If a connection's first four bytes give a greater length, they are a four-letter word."""
 REQUEST_BYTES_MAX: Final = 64 << 20
 """More than any server accepts, so that the server refuses a long request, not the relay."""
 CONNECT_S: Final = 3.0
@@ -42,7 +42,7 @@ HANDSHAKE_S_MIN: Final = 1.0
 NEXT_SERVER_S: Final = 0.5
 """If a server opens no session in this time, the next server is asked too."""
 ATTEMPTS_MIN: Final = 3
-"""One name may stand for several servers."""
+"""The relay tries at least so many connections, because one name may stand for several servers."""
 _SET_ACL: Final = int(OpCode.SET_ACL).to_bytes(4)
 _GET_DATA: Final = int(OpCode.GET_DATA).to_bytes(4)
 _MEMBERS: Final = jute.encode(GetDataRequest("/zookeeper/config", watch=False))[:-1]
@@ -52,7 +52,7 @@ _ERROR: Final = slice(12, 16)
 _MAKE_GLOBAL: Final = jute.encode(RequestHeader(1, OpCode.CREATE)) + jute.encode(
     CreateRequest("/zookeeper", b"", (Acl(1, Id("world", "anyone")),), CreateFlag.EPHEMERAL)
 )
-"""Fails with NodeExists, but upgrades a local session to a global one first."""
+"""This create fails with NodeExists, but first turns a local session into a replicated one."""
 _BROKEN: Final = (
     OSError,
     trio.BrokenResourceError,
@@ -86,7 +86,7 @@ class OldSession:
 
 
 def _in_own_loop(method: Method) -> Method:
-    """Let the copy's thread call a method, which then runs in the relay's loop."""
+    """Make a method callable from other threads; it always runs in the relay's event loop."""
 
     @wraps(method)
     async def call(relay: "ClientRelay", *arguments: object, **named: object) -> object:
@@ -227,7 +227,6 @@ class ClientRelay:
     async def _handshake(
         self, client: trio.abc.Stream, server: trio.abc.Stream, handshake: bytes
     ) -> tuple[int, OldSession]:
-        """Forward the handshake, and return the client's session."""
         request = jute.decode(ConnectRequest, handshake)[0]
         if self._leads_to_target:
             request = self._translated(request)
@@ -235,7 +234,8 @@ class ClientRelay:
         # the client's last write in the old ensemble, and still lack that write.
         seen, began = max(request.last_zxid_seen, self._zxid), trio.current_time()
         handshake = jute.encode(attrs.evolve(request, last_zxid_seen=seen))
-        # A client that knew all servers would wait this long for one. This client knows only us.
+        # A client divides its timeout among the servers it knows. It knows only the relay, so the
+        # relay does that for it.
         with trio.fail_after(max(HANDSHAKE_S_MIN, request.timeout_ms / 1000 / self._size)):
             await server.send_all(encode_frame(handshake))
             answer = await _frame(server)
@@ -246,10 +246,10 @@ class ClientRelay:
     def _translated(self, request: ConnectRequest) -> ConnectRequest:
         """Rewrite a handshake to resume the session that replaced an old one.
 
-        A session that owned nothing has no replacement. It gets a new session, which is the same to
-        its client. Two kinds of client must be told that their session has expired, because they
-        may have lost a lock: one that was not connected when the relay was shut, and one that was
-        silent for a whole timeout, perhaps just before or during the switch.
+        A session without ephemeral znodes has no replacement. Its client gets a new session, and
+        loses nothing by that. Two kinds of client must be told that their session has expired,
+        because they may have lost a lock: one that was not connected when the relay was shut, and
+        one that was silent for a whole timeout, perhaps just before or during the switch.
         """
         known = self.sessions.get(request.session_id)
         if known is None or known.password != request.password:
@@ -262,7 +262,6 @@ class ClientRelay:
         return attrs.evolve(request, session_id=0, password=bytes(16))
 
     async def _connect(self, *, to_target: bool) -> trio.abc.Stream:
-        """Connect to the next server that accepts."""
         places = self._target if to_target else self._source
         for host, port in itertools.islice(places, self._size):
             with suppress(OSError), trio.move_on_after(CONNECT_S):
@@ -305,7 +304,6 @@ async def _frame(stream: trio.abc.Stream) -> bytes:
 
 
 async def _exactly(stream: trio.abc.Stream, count: int) -> bytes:
-    """Raises BrokenResourceError if the stream ends early."""
     parts = b""
     while len(parts) < count:
         part = await stream.receive_some(count - len(parts))

@@ -1,9 +1,10 @@
 """The switch: the moment at which the new ensemble takes over from ZooKeeper.
 
-Until then all clients work with ZooKeeper, through the relay or past it, and the copy follows.
+Until then all clients work with ZooKeeper: through the *relay*, a proxy, or directly ("past the
+relay"). The *copy* keeps the new ensemble's znodes equal to ZooKeeper's.
 
 1. The copy scans every Stat once more, while clients keep working.
-2. The relay shuts, and the copy catches up.
+2. The relay cuts all connections and holds new ones back, and the copy catches up.
 3. The switch fails if a client still writes past the relay, or owns ephemeral znodes and is not
    connected through it. Such a client would keep a lock in the old ensemble that another gets in
    the new one. The switch also fails if it takes so long that sessions might expire. The relay then
@@ -31,7 +32,7 @@ QUOTAS: Final = "/zookeeper/quota"
 QUIET_S: Final = 0.2
 """After the relay shuts, the old ensemble must be without writes for this long."""
 LOOKS: Final = 5
-"""The attempts to see such a pause: sessions that were closing may still write."""
+"""How often to wait for QUIET_S without writes: sessions that were closing may still write."""
 PATHS_NAMED: Final = 5
 LATE_PAUSE_S: Final = 2.0
 """The pause between two reports of writes after the switch."""
@@ -51,7 +52,7 @@ class Bypassed(NotYet):
     def __init__(self, sentence: str, owner: int = 0) -> None:
         super().__init__(sentence)
         self.owner = owner
-        """Its session if it owns ephemeral znodes; 0 if it writes."""
+        """The client's session if it owns ephemeral znodes; 0 if it only writes."""
 
 
 class _RaceOverError(Exception):
@@ -63,7 +64,7 @@ async def race(*tasks: Callable[[], Awaitable[object]]) -> None:
 
     async def run(task: Callable[[], Awaitable[object]]) -> None:
         await task()
-        raise _RaceOverError  # only the first error counts
+        raise _RaceOverError  # cancels the other tasks; only the first error counts
 
     with suppress(_RaceOverError):
         await for_each(run, tasks)
@@ -78,7 +79,6 @@ class Switch:
     _copy: Copy
     _relay: ClientRelay
     _say: Callable[[str], None]
-    """Prints a line for the operator."""
     _is_late: bool = attrs.field(default=False, init=False)
     """Whether the time limit has reopened the relay."""
 
@@ -111,7 +111,7 @@ class Switch:
     async def watch_late_writes(self, tell: Callable[[str], Awaitable[None]]) -> None:
         """After the switch, report once each znode that is still written in the old ensemble.
 
-        A rare writer passes the test for quiet. Returns when the old ensemble is gone.
+        The switch misses a client that writes rarely. Returns when the old ensemble is gone.
         """
 
         async def watch() -> None:
@@ -140,7 +140,6 @@ class Switch:
             raise NotYet("the new ensemble did not answer in time")
 
     async def _take_over(self) -> None:
-        """Do the work for which the relay is shut."""
         try:
             await self._wait_until_quiet()
             await self._move_sessions()
@@ -183,7 +182,6 @@ class Switch:
         )
 
     async def _move_sessions(self) -> None:
-        """Open a new session for each owner of ephemeral znodes, and copy the znodes."""
         owners, known = self._copy.owners(), self._relay.sessions
         for owner, path in owners.items():
             if owner not in known:

@@ -5,9 +5,10 @@
     operation  length u32 | session i64 | attachment u32 | identities_length u16
                | identities (vector<Id>) | opcode i32 | body
 
-A bundle holds the writes first, first + 1, ... of one origin (replica, start). Op code and body are
-the bytes that the client sent, including any trailing bytes. Each `length` counts the bytes behind
-it.
+An *origin* is the replica whose client sent a write, in one run of its process (`start`). It
+numbers its writes from 1, and a bundle holds the writes first, first + 1, ... of one origin.
+`attachment` numbers the connections of a session. Op code and body are the bytes that the client
+sent, including any trailing bytes. Each `length` counts the bytes behind it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -33,7 +34,7 @@ Operation = tuple[int, int, bytes, int, int, int]
 
 
 class Bundle(NamedTuple):
-    """`size` writes of one origin, inside an entry. Each process start numbers them from 1."""
+    """`size` consecutive writes of one origin, inside an entry."""
 
     replica: int
     start: int
@@ -60,7 +61,7 @@ def encode_operation(head: bytes, request: bytes) -> bytes:
 
 
 def overtaken(operation: bytes) -> bytes:
-    """Return the operation with the attachment OVERTAKEN."""
+    """Return the operation with the attachment OVERTAKEN, so that it fails when applied."""
     return operation[:12] + OVERTAKEN.to_bytes(4, "big") + operation[16:]
 
 
@@ -102,7 +103,8 @@ def bundles_of(entry: bytes) -> list[Bundle]:
 
 def operation_at(entry: bytes, at: int) -> Operation:
     """Read one operation of an entry; the next one begins where this one ends."""
-    middle = read_i64_be(entry, at + 10)  # the end of session, attachment, identities_length
+    # bytes 10 to 17: they end with attachment and identities_length
+    middle = read_i64_be(entry, at + 10)
     opcode_at = at + 18 + (middle & 0xFFFF)
     return (
         read_i64_be(entry, at + 4),

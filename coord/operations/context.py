@@ -39,7 +39,7 @@ class Audience:
         """A session is closed or expired."""
 
     def swept(self, session_id: int) -> None:
-        """A session that ended in slices has lost its last ephemeral znode."""
+        """An ended session that needed several entries has lost its last ephemeral znode."""
 
     def session_attached(self, session_id: int, attachment: int) -> None:
         """A session began or was resumed. Its older connections must close."""
@@ -47,7 +47,7 @@ class Audience:
     def write_applied(
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
     ) -> None:
-        """Write `n` of an origin is applied: `error` is its code, or 0 with the reply's body."""
+        """A replica's write `n` of this `start` is applied; `body` is the reply if `error` is 0."""
 
 
 SILENCE: Final = Audience()
@@ -99,7 +99,7 @@ class ReplicaAccess:
 
     backups: Backups | None = None
     local_super: str | None = None
-    """The super user of this replica's file. It counts only while the ensemble has none."""
+    """The super user in this replica's configuration file; used only if the ensemble has none."""
     begin_login: Callable[[bytes], Login] | None = None
     """Starts a SASL login from its first token. None if SASL is not set up."""
     super_users: frozenset[Id] = frozenset()
@@ -140,16 +140,15 @@ class Context:
         self.settings = settings
         self.budget = budget
         self.deleted = self.counted = 0
-        """The budget that this entry has used: for sessions that end, and for new quotas."""
+        """Znodes that this entry has deleted for ended sessions, and read for new quotas."""
         self.has_uncounted = True
-        """False: the table UNCOUNTED is known to be empty."""
+        """False if it is known that no quota still waits to be counted."""
         self.audience: Audience = SILENCE
         self.held: list[Change] | None = None
         """During a multi: the changes to report once all its parts have succeeded."""
         self.session_id = 0
         """0 for internal operations."""
         self.identities = b""
-        """The writer's identities, encoded."""
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """Report a change to the audience, or hold it back during a multi."""

@@ -29,7 +29,7 @@ WILDCARDS: Final = frozenset({"0.0.0.0", "[::]", "*", ""})
 
 
 def sync(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Echo the path. The replica has passed the read barrier before this call."""
+    """Echo the path. The replica has already applied all that was committed before the request."""
     path: bytes = _SYNC.fields(frame, BODY_AT)[0]
     return path
 
@@ -57,7 +57,7 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 
 def alter(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Return the request for the leader. A dry run needs no permission."""
+    """Check and return coord's own form of reconfig. A dry run needs no permission."""
     if not decoded(AlterRequest, frame).is_trial:
         readable(view, caller, needs, CONFIG_PATH)
     return frame[BODY_AT:]
@@ -81,7 +81,7 @@ def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
 
 def entries(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Answer with entries of the log. They show all writes, so only the super user may ask."""
-    request = decoded(EntriesRequest, frame + bytes(8))  # older askers omit rehearsed_s
+    request = decoded(EntriesRequest, frame + bytes(8))  # older clients omit rehearsed_s
     if view.access.backups is None:
         raise Unimplemented
     if SUPER not in caller.identities:
@@ -117,8 +117,8 @@ def server_line(member: EnsembleMember, election_port: int) -> str:
     """Return "host:port:election port:role;host:client port".
 
     coord needs one port for peers, but ZooKeeper's parser throws unless the two ports differ. A
-    wildcard for clients is replaced by the peer host, or a client would dial itself. An unknown
-    client address is left out.
+    wildcard for clients is replaced by the peer host, or a client would connect to its own host. An
+    unknown client address is left out.
     """
     host, _, port = member.peer_address.rpartition(":")
     if election_port in (0, int(port)):

@@ -5,7 +5,7 @@ list of numbers, which compiled code walks. For a setData that is 4 times faster
 whose generated code mypyc never sees.
 
 A short body or an impossible length raises MarshallingError. Trailing bytes are ignored, as in
-ZooKeeper. `apply` can read every request that passes here.
+ZooKeeper. A write is checked here before it is proposed, so that applying it can read its fields.
 """
 
 from collections.abc import Mapping

@@ -6,12 +6,14 @@ Rules
    therefore hold the same bytes (`digest`).
 2. `apply` handles every write that passes `check`; a ZooKeeperError is that write's result. Any
    other exception must end the replica, whose state can no longer be trusted.
-3. Each origin (replica, start) numbers its writes from 1. The machine accepts only the next number,
-   or 1 from a newer start. It skips other writes, without a zxid or a reply. An origin may thus
-   resend freely: no write is applied twice or after a gap.
+3. A write's *origin* is the replica whose client sent it, in one run of its process (`start`). Each
+   origin numbers its writes from 1. The machine accepts only the next number, or 1 from a newer
+   start. It skips other writes, without a zxid or a reply. An origin may thus resend freely: no
+   write is applied twice or after a gap.
 4. Each accepted write takes the next zxid, even if it fails.
-5. A write must name its session's current attachment. A local session writes under attachment 0 and
-   cannot own ephemeral znodes.
+5. A write must name its session's current *attachment*, a number that rises with each reconnect. A
+   local session, which only one replica knows, writes under attachment 0 and cannot own ephemeral
+   znodes.
 """
 
 from collections.abc import Generator, Iterator, KeysView
@@ -41,11 +43,10 @@ from coord.wire.records import Id
 from coord.wire.requests import DeleteRequest
 
 _ORIGIN: Final = Struct(">IQ")
-"""start, n"""
 _PLACE: Final = int(OpCode.PLACE)
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _TARGET: Final = PairLayout(DeleteRequest)
-"""Also fits the beginning of a setACL: a path and a number."""
+"""Reads the path of a delete or a setACL: both begin with a path and a number."""
 # Aliases: compiled code finds a Final of its own module without a lookup.
 _DEFERRABLE: Final = DEFERRABLE
 _ANSWERS: Final = ANSWERS
@@ -83,7 +84,7 @@ class StateMachine:
     # Entries of the log.
 
     def configure(self, payload: bytes, time_ms: int, audience: Audience | None = None) -> None:
-        """Apply a configuration entry. The first one founds the tree.
+        """Apply a configuration entry. The first one creates the initial znodes.
 
         A later one takes a zxid, because it changes /zookeeper/config.
         """
@@ -113,7 +114,7 @@ class StateMachine:
     def apply(self, payload: bytes, audience: Audience, *, goes_on: bool = False) -> None:
         """Apply an entry of writes, and report each one's effects to the audience.
 
-        `goes_on`: the payload is a later piece of a split entry, and shares that entry's budget.
+        `goes_on`: the payload is a later piece of a split entry, and shares its limit on work.
         """
         tree, context = self._tree, self._context
         if not goes_on:
@@ -133,7 +134,6 @@ class StateMachine:
         self._tree.zxid = zxid
 
     def _first_accepted(self, bundle: batch.Bundle) -> int | None:
-        """Return the number of the bundle's first accepted write, or None (rule 3)."""
         start, last = self._origins.get(bundle.replica, (0, 0))
         if bundle.start < start:
             return None
@@ -193,7 +193,7 @@ class StateMachine:
             answer, needs = _ANSWERS[opcode]
         except KeyError:
             raise Unimplemented from None
-        self._tree.write_deferred()  # the audience may read in the middle of an entry
+        self._tree.write_deferred()  # the callback of a write may read in the middle of an entry
         return answer(self._view, caller, needs, frame)
 
     def foresee(self, frame: bytes, written: int) -> int:
@@ -264,16 +264,16 @@ class StateMachine:
 
     @property
     def expirable(self) -> KeysView[int]:
-        """The ids of all sessions that can expire, including barred ones."""
+        """The ids of all sessions that can expire, including those kept to refuse late writes."""
         return self._sessions.attachments.keys()
 
     @property
     def ending(self) -> dict[int, bytes]:
-        """The ended sessions that still have ephemeral znodes, and so need a SWEEP."""
+        """The ended sessions that still have ephemeral znodes, which the leader must delete."""
         return self._sessions.ending
 
     def counting(self) -> quotas.Counting | None:
-        """Return a generator that counts the quotas in UNCOUNTED; None if there are none."""
+        """Return a generator that counts the usage of large new quotas; None if there are none."""
         context = self._context
         if context.has_uncounted:
             context.has_uncounted = next(self.store.rows(Table.UNCOUNTED), None) is not None
@@ -310,5 +310,5 @@ class StateMachine:
         *,
         emptied: bool = True,
     ) -> list[tuple[bytes, int, int]]:
-        """Return (path, mzxid, pzxid) of at most `limit` znodes that are due for a REAP."""
+        """Return (path, mzxid, pzxid) of at most `limit` containers and TTL nodes to delete."""
         return reaping.reapable(self._view.store, latest_ms, limit, age_of, emptied=emptied)

@@ -68,7 +68,6 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
 
 
 def _failure(done: int, code: int, count: int) -> bytes:
-    """Return the reply of a multi that failed after `done` parts: an error for each part."""
     codes = [0] * done + [code] + [RuntimeInconsistency.code] * (count - done - 1)
     return b"".join([_ERROR.pack(OpCode.ERROR, 0, each, each) for each in codes]) + _END
 

@@ -113,7 +113,6 @@ def _path_and_stat(created: tuple[bytes, bytes]) -> bytes:
 def _create(
     context: Context, needs: int, fields: Fields, modes: dict[int, tuple[int, bool]]
 ) -> tuple[bytes, bytes]:
-    """Validate the request and create the znode; return its path and its record."""
     path: bytes = fields[0]
     data: bytes = fields[1]
     acl: bytes = fields[2]
@@ -163,7 +162,7 @@ def _place(
     if is_sequential:
         path += b"%010d" % tree.creates_under(parent_path, parent)
     name = path[cut + 1 :]
-    # The parent exists, so cut is 1 only for "//name".
+    # The parent exists, so its path is legal, except in "//name", where cut is 1.
     if (cut == 1 or not is_name(name)) and path != ROOT:
         raise BadArguments
     if not tree.store.lacks(path, above, name):
@@ -189,7 +188,6 @@ def _fixed(context: Context, acl: bytes) -> bytes:
 
 
 def _refusal(flags: int, context: Context) -> ZooKeeperError:
-    """Return the error for flags that do not fit the op code."""
     if flags in _TTL and not context.settings.ttl_nodes:
         return Unimplemented()
     return BadArguments(f"flags {flags}")
@@ -248,7 +246,7 @@ def reap(context: Context, _needs: int, fields: Fields) -> bytes:
     """Delete a container or TTL node that is due, unless it has changed since."""
     path, mzxid, pzxid = fields
     record = context.tree.node(path)
-    # After level 1, the leader has judged the age by a monotonic clock.
+    # Above format level 1, the leader has judged the age by a monotonic clock.
     time_ms = context.tree.time_ms if context.settings.format_level < SEVENTH_RULES else None
     if record is not None and is_reapable(record, (mzxid, pzxid), time_ms):
         remove(context, path)

@@ -5,7 +5,8 @@ Rules
 1. Everything is copied except numChildren, which this tree counts. Placing a child changes its
    parent's Stat, so the caller places the parent again afterwards.
 2. The owner of an ephemeral znode must be a session of this ensemble.
-3. The zxid rises to the other ensemble's, because its clients must not meet an older state here.
+3. This ensemble's zxid rises to the other's, because a server refuses a client that has seen a
+   newer zxid than its own.
 4. Nothing at or below /zookeeper can be placed.
 5. Quotas count placed znodes, but refuse none: the data exists already.
 """
@@ -57,7 +58,6 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def _created(context: Context, path: bytes, head: bytes, owner: int) -> bytes:
-    """Create an empty znode; return its record."""
     tree, parent_path = context.tree, parent_of(path)
     parent = tree.node(parent_path)
     if parent is None:

@@ -1,6 +1,7 @@
 """Reading znodes: exists, getData, the children, the counts, the ephemerals.
 
-Reads do not validate paths: an illegal path is simply not found. The empty path means the root.
+Reads do not validate paths: an illegal path is simply not found. The empty path means the root. A
+long reply is built in *slices*, by a generator, so that other clients are served in between.
 """
 
 from contextlib import closing
@@ -37,7 +38,6 @@ _CHILDREN: Final = int(WatchKind.CHILDREN)
 SURPRISING_BYTES: Final = 256 << 10
 """The estimate for a reply whose size cannot be foreseen."""
 NAME_BYTES: Final = 32
-"""The estimate for one child's name."""
 _GET_DATA: Final = int(OpCode.GET_DATA)
 _EXISTS: Final = int(OpCode.EXISTS)
 _LISTS: Final = frozenset({int(OpCode.GET_CHILDREN), int(OpCode.GET_CHILDREN2)})
@@ -227,7 +227,6 @@ def _paths_in(rows: list[bytes], prefix: bytes) -> list[bytes]:
 
 
 def _packed(texts: list[bytes]) -> bytes:
-    """Encode each text behind its length."""
     packed = BytesWriter()
     for text in texts:
         write_i32_be(packed, len(text))

@@ -11,11 +11,12 @@ Rules
    and changes only the length in the Stat.
 3. Every replica refuses a write over a hard limit. A soft limit refuses nothing, and is ignored
    beside a hard one. Both are reported to the operator.
-4. At format level 1, these are ordinary znodes.
-5. From level 8 on, an entry reads at most `Budget.counted` znodes. A larger quota gets a row in
-   UNCOUNTED, and starts with 0 bytes and the tree's count of descendants, if there is one. The
-   leader counts a snapshot in slices, and proposes COUNTED with the difference between the snapshot
-   and its recorded usage. Later writes change both alike, so the difference stays right.
+4. At format level 1, the first release's rules, both znodes are ordinary ones.
+5. From level 8 on, one log entry reads at most `Budget.counted` znodes. A quota on a larger subtree
+   is noted in the table UNCOUNTED. Its usage starts at 0 bytes, and at the tree's count of
+   descendants if there is one. The leader then counts a snapshot of the subtree in short steps. It
+   proposes the write COUNTED, which adds what the recorded usage lacked at that snapshot. Writes in
+   between change the true and the recorded usage equally, so that correction stays right.
 
 Source: org/apache/zookeeper/server/DataTree.java, ZooKeeperServer.java (checkQuota),
 StatsTrack.java.
@@ -38,15 +39,15 @@ from coord.state.tree import DataTree
 from coord.wire.errors import QuotaExceeded
 
 Counting = Generator[tuple[bytes, int, int, int] | None, None, None]
-"""None after each slice, and the fields of a COUNTED after each quota."""
+"""Yields None after each short step, and the fields of a COUNTED after each quota."""
 
 TEXT_BYTES_MAX: Final = 1024
-"""From level 8 on, only this much of the limits and the usage is parsed: each write does it."""
+"""From level 8 on, only this much of a quota's znodes is parsed, since each write parses them."""
 _ZXID_BYTES: Final = 8
 LIMITS: Final = b"/zookeeper_limits"
 USED: Final = b"/zookeeper_stats"
 _WORDS: Final = (("znodes", b"count", b"countHardLimit"), ("bytes", b"bytes", b"byteHardLimit"))
-"""For each resource: its name, the key of its soft limit and usage, that of its hard limit."""
+"""For each resource: its name, the key for its soft limit and usage, the key for its hard limit."""
 
 
 def begin(tree: DataTree, level: int) -> None:
@@ -207,7 +208,6 @@ def _numbers_in(context: Context, record: bytes) -> dict[bytes, int]:
 
 @lru_cache(1024)
 def _numbers(text: bytes) -> dict[bytes, int]:
-    """Parse limits or usage. A key without a number is left out."""
     # A word without a number must match too, or the search would retry from each of its letters.
     found = re.findall(rb"(\w+)(?:=(-?\d{1,18}))?", text)
     return {name: int(value) for name, value in found if value}

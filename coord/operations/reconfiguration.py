@@ -9,8 +9,8 @@ coord also accepts these lines, which ZooKeeper does not know:
     super_digest=user:hash      the super user; empty: none
     digest_algorithm=SHA3-256   the hash algorithms for passwords, separated by commas
 
-A new participant is a learner until it has caught up: see `coord.replica.changes`. A member that
-has already caught up becomes a voter at once.
+A new participant is a learner, which does not vote, until it has caught up: see
+`coord.replica.changes`. A member that has already caught up becomes a voter at once.
 
 Source: server/PrepRequestProcessor.java (reconfig), server/quorum/QuorumPeer.java (QuorumServer).
 """
@@ -46,7 +46,7 @@ _ROLES: Final = {
 
 
 class WrongChangeError(Exception):
-    """The change is impossible. The reason goes to the log: `reconfig`'s reply has no room."""
+    """The change is impossible. The reason is logged, since `reconfig`'s reply cannot carry it."""
 
 
 def next_configuration(
@@ -58,8 +58,9 @@ def next_configuration(
 ) -> Configuration:
     """Return the configuration that a request asks for; raises WrongChangeError.
 
-    `disks` holds the disk ids of the members that have caught up. With `forgives`, a leaving member
-    may be gone already, as in ZooKeeper: the client may be retrying after a lost reply.
+    `disks` maps each member that has caught up to its disk id, which changes when a disk is wiped.
+    With `forgives`, a leaving member may be gone already, as in ZooKeeper: the client may be
+    retrying after a lost reply.
     """
     is_whole = request.new_members is not None
     kept = {} if is_whole else {member.id: member for member in now.members}
@@ -183,7 +184,6 @@ def usual_election_port(peer_port: int) -> int:
 
 
 def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> bytes:
-    """Return the replicated settings with a server's election port, if it is not the usual one."""
     settings = jute.decode_all(Settings, encoded)
     peer_port = int(member.peer_address.rpartition(":")[2])
     is_told = port not in (peer_port, usual_election_port(peer_port)) and 0 < port < 1 << 16
@@ -194,7 +194,7 @@ def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> by
 def _duplicate_address(configuration: Configuration, *, for_clients: bool = False) -> str:
     """Return an address that occurs twice, or "".
 
-    `for_clients`: members may share a client address, as ZooKeeper allows in a complete list.
+    With `for_clients`, members may share a client address, as ZooKeeper allows in a complete list.
     """
     clients = [member.client_address for member in configuration.members]
     places = [member.peer_address for member in configuration.members]
@@ -203,7 +203,7 @@ def _duplicate_address(configuration: Configuration, *, for_clients: bool = Fals
 
 
 def _wanted_lines(request: ReconfigRequest) -> Iterator[str]:
-    """Split the joining servers or the complete list into lines. An empty list is complete too."""
+    """Split `joining` into lines, or else `new_members` if that is not null, even if empty."""
     text = request.joining if request.new_members is None else request.new_members
     for line in _KEYS.split((text or "").strip()):
         yield line.strip().rstrip(",")
@@ -231,7 +231,6 @@ def is_readable(request: ReconfigRequest) -> bool:
 
 
 def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[EnsembleMember, int]:
-    """Parse one server line into the member and its election port."""
     found = _SERVER.fullmatch(line)
     if found is None:
         raise WrongChangeError(f'{line[:80]!r} is not "server.N=host:port:port:role;client port"')
@@ -256,7 +255,6 @@ def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[En
 
 
 def _addresses(text: str) -> tuple[str, MemberRole, str, int]:
-    """Parse the text behind `server.N=`: peer address, role, client address, election port."""
     server, _, client = text.partition(";")
     parts = re.fullmatch(r"(\[[^\]]+\]|[^:\[\]]+):(\d+):(\d+)(?::(\w+))?", server)
     role = _ROLES.get((parts[4] or "").lower()) if parts else None

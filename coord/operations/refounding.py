@@ -2,11 +2,12 @@
 
 Clients, and the systems that they talked to, may have seen later changes than this state has.
 
-1. All sessions end as if they had expired, so holders learn that their locks are lost. The password
-   key changes, because session ids are used again.
+1. All sessions end as if they had expired, so clients learn that their locks are lost. The key that
+   derives session passwords changes, because session ids are used again.
 2. The zxid jumps above any that the old ensemble can have given. Clients that saw newer zxids can
    connect, and fencing tokens never fall.
-3. Origins number their writes from 1 again. No replica resends a write of the old ensemble.
+3. The record of each replica's last applied write, which filters duplicates, is cleared. No replica
+   resends a write of the old ensemble.
 """
 
 from typing import Final

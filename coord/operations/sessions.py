@@ -1,11 +1,14 @@
 """Sessions, and the internal writes, which a replica proposes in its own name.
 
+An *attachment* numbers a session's connections. A *local* session is known to one replica only.
+`Budget` limits the work of one log entry, so that no entry blocks a replica for long.
+
 Rules for the end of a session
 
 1. A session ends in one operation. After that it can neither write nor be resumed.
 2. That operation deletes up to `Budget.session` of its ephemeral znodes.
-3. If more remain, the session gets a row in ENDING. The leader proposes one SWEEP after another,
-   each of which deletes `Budget.entry` znodes.
+3. If more remain, the session is noted in the table ENDING. The leader proposes one SWEEP write
+   after another, each of which deletes `Budget.entry` znodes.
 4. Once an entry has deleted `Budget.entry` znodes, its later operations delete none. For a session
    that ends then, the first SWEEP does the work of rule 2.
 5. The reply to closeSession waits for the last ephemeral znode: see `Audience.swept`.
@@ -41,7 +44,7 @@ class Internal(IntEnum):
 
 @frozen
 class AttachRequest:
-    """Begin a session (`session_id` 0) or resume one, as the client's greeting asks."""
+    """Begin a session (`session_id` 0) or resume one, as the client's handshake asks."""
 
     session_id: Long
     password: Bytes
@@ -61,7 +64,7 @@ class Attached:
 
 @frozen
 class ExpireRequest:
-    """End a session whose attachment was silent, unless it has a newer one."""
+    """End a session whose client was silent, unless it has reconnected since."""
 
     session_id: Long
     attachment: Int
@@ -132,8 +135,9 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
 def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
     """Check a session's password.
 
-    A backup lacks the key. Its log is replayed as if every plausible password had been right: else
-    all writes of a client after its first reconnect would fail.
+    A backup lacks the key that derives passwords. A restore therefore replays the log as if every
+    plausible password had been right: else all writes of a client after its first reconnect would
+    fail.
     """
     if not key:
         return len(shown) == PASSWORD_SIZE and any(shown)
@@ -141,7 +145,7 @@ def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
 
 
 def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
-    """Bar a local session whose client is about to hear that it expired.
+    """Refuse further writes of a local session, whose client is about to hear that it expired.
 
     Writes from its old replica may still be in flight, and must fail.
     """

@@ -1,6 +1,6 @@
 """Splits large jobs into slices, so that the replica serves other clients in between.
 
-Writes have a `Budget`. Rules for reads:
+A slice of a write is what one log entry may do: see `Budget`. Rules for reads:
 
 1. A generator answers a read of more than SLICE_NAMES names or SLICE_PATHS paths. It yields after
    each slice, about 5 ms of work, and returns the parts of the reply's body.
@@ -19,14 +19,13 @@ from coord.state.record import children_of, data_length_of
 from coord.state.store import Store
 
 Slices = Generator[Any, None, list[bytes]]
-"""Yields the bytes that it holds so far if they can be many, else None."""
+"""Yields the reply's size so far, if the reply may grow large; else None."""
 
 SLICE_NAMES: Final = 5_000
-"""The most names in one slice."""
 SLICE_BYTES: Final = 2 << 20
 """A slice also ends at this size: a name may be as long as a request."""
 FEW_NAMES: Final = 16
-"""Names that are taken at a time without checking their lengths."""
+"""So many names are taken from a listing between two checks of the slice's size."""
 SLICE_PATHS: Final = 500
 """The most lookups in one slice; each may read from the disk."""
 REPLY_BYTES_MAX: Final = 64 << 20
@@ -55,7 +54,7 @@ class Budget:
 
 BUDGET: Final = Budget()
 UNBOUNDED: Final = Budget(1 << 62, 1 << 62, 1 << 62)
-"""For a state that serves nobody."""
+"""For a state that is changed offline, where no client waits."""
 
 
 def work_of(size: int) -> int:

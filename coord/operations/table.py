@@ -40,7 +40,7 @@ class Write:
     """What the ACL of the znode must permit; for create and delete, the ACL of its parent."""
     apply: Apply
     is_public: bool = True
-    """Whether a client may send it by itself."""
+    """Whether a client may send it outside a multi."""
     takes_room: bool = False
     """Whether it may need disk space. Such a write is refused while the disk is nearly full."""
 
@@ -126,7 +126,6 @@ with Unimplemented, and its connection is closed."""
 TAKE_ROOM: Final = frozenset(row.opcode for row in WRITES if row.takes_room)
 
 _FLAGS: Final = 3
-"""The position of the flags among the fields of a create."""
 _EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
 
 NEED_NO_SESSION: Final = frozenset(Internal)

@@ -90,7 +90,6 @@ def set_watches2(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> b
 def _set_again(
     view: ReadView, caller: Caller, frame: bytes, lists: tuple[_List, ...]
 ) -> bytes | Slices:
-    """Answer a short request at once. A long one is even decoded in slices."""
     since = _number_at(frame, BODY_AT, 8)
     if len(frame) > _AT_ONCE_BYTES:
         return _setting(view, caller, since, _paths_in(frame, lists))
@@ -100,7 +99,6 @@ def _set_again(
 
 
 def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, bytes]]:
-    """Yield each path of a SetWatchesRequest or a SetWatches2Request, with its list."""
     at = BODY_AT + 8
     for each in lists:
         count = _number_at(frame, at, 4)
@@ -126,8 +124,8 @@ def _setting(
 ) -> Slices:
     """For each path, deliver the missed event or else set the watch.
 
-    Each path is looked up in its own slice. The client gets no reply from a later state before it
-    has all missed events.
+    A long list takes several steps, and each path is looked up when its step comes. The client gets
+    all missed events before any reply that shows a later state.
     """
     for place, (named_in, path) in enumerate(paths, 1):
         record = event = None
@@ -145,7 +143,6 @@ def _setting(
 
 
 def _missed(named_in: _List, record: bytes | None, since: int) -> EventType | None:
-    """Return the event that a one-shot watch missed after the zxid `since`, or None."""
     if named_in is _List.EXIST:
         return None if record is None else EventType.NODE_CREATED
     if record is None:

@@ -1,4 +1,4 @@
-"""The state before the first operation: the replicated settings and four znodes."""
+"""The initial state of an ensemble, its replicated settings, and the format levels."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
 FORMAT_LEVEL: Final = 8
-"""The newest rules that this code knows for applying entries. The levels are 1, 7 and 8.
+"""The newest format level: the version of the rules for applying entries. There are 1, 7 and 8.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see `coord.replica.changes`.
@@ -35,8 +35,8 @@ SEVENTH_RULES: Final = 7
 - /zookeeper/config names two ports for each server, and the settings store election ports.
 - Znodes get the leader's time of day, even after its clock was set back. The leader alone judges
   when a container or TTL node is due.
-- Quotas count, ACLs may name SASL users, and a migration may place znodes.
-- Local sessions may write, and are barred when a client tries to resume them elsewhere.
+- Quotas count, ACLs may name SASL users, and a migration may write znodes with their Stats.
+- Local sessions may write, until a client tries to resume them at another replica.
 - Replicas understand changes of members and quorums, and the fast path.
 - A replica may use its write-ahead file, which the first release would not read.
 """
@@ -45,7 +45,7 @@ EIGHTH_RULES: Final = 8
 
 - Replicas answer a Ping: see `coord.replica.silence`.
 - The settings name the hash algorithms for passwords: see `coord.state.passwords`.
-- An entry has a budget. A large session ends in slices, and a large quota is counted in slices.
+- The work of one entry is limited: ending a large session or counting a large quota takes several.
 - A multi changes at most 256 MiB.
 - The tree counts descendants for its upper levels only: see `coord.state.tree`.
 """
@@ -58,7 +58,7 @@ class NewerReleaseError(ValueError):
 
 @frozen
 class Settings:
-    """The replicated settings. The founder writes them into entry 1, with two random keys."""
+    """The replicated settings. They come with the log's first entry, which draws both keys."""
 
     format_level: Int
     """Which rules apply to the log from here on."""
@@ -71,8 +71,8 @@ class Settings:
     ttl_nodes: Bool
     """Whether createTTL is allowed. If not, it gets Unimplemented, as by ZooKeeper's default."""
     additions: Rest = b""
-    """Settings of later levels, as words "key:value". A default has no word, as in older
-    releases."""
+    """Settings of later levels, as words "key:value". Defaults are left out, so that they are
+    encoded as older releases encode them."""
 
     @property
     def election_port_of(self) -> dict[int, int]:
@@ -138,7 +138,7 @@ def begin(tree: DataTree, settings: Settings) -> None:
 
 
 def place_configuration(tree: DataTree) -> None:
-    """Create an empty /zookeeper/config, which its parent counts already."""
+    """Create an empty /zookeeper/config. The Stat of /zookeeper already counts it."""
     _place(tree, CONFIG_PATH, READ_ACL, children=0, version=-1)
 
 

@@ -48,7 +48,6 @@ def _size(name: str) -> int:
 
 _SIZES: Final = {java: size for java, name in _HASHLIB_NAMES.items() if (size := _size(name))}
 ALGORITHMS: Final = tuple(_SIZES)
-"""The algorithms that this host can compute."""
 
 
 def algorithms_in(text: str) -> Algorithms:

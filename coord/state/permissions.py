@@ -192,7 +192,6 @@ def _address(text: str) -> _Address | None:
 
 
 def _network(text: str) -> tuple[_Address, int] | None:
-    """Parse "address" or "address/bits"; None if it is neither."""
     host, slash, suffix = text.partition("/")
     address = _address(host)
     if address is None:

@@ -1,4 +1,8 @@
-"""Finds the containers and TTL nodes that are due. The leader looks; each replica checks again."""
+"""Finds the containers and TTL nodes that are due for deletion.
+
+The table REAPABLE lists them by due time. The leader scans it and proposes the deletions. Each
+replica checks a znode again before it deletes it.
+"""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -11,12 +15,12 @@ from coord.state.store import Store, Table
 from coord.state.tree import due_of
 
 ROWS_MAX: Final = 10_000
-"""Rows that one look may read, which takes about 15 ms."""
+"""Rows that one scan may read, which takes about 15 ms."""
 
 LOOK_MS: Final = 1000
-"""The interval between two looks."""
+"""The interval between two scans."""
 TURN_MS: Final = 10_000
-"""The interval between two long looks, which read further rows too."""
+"""The interval between two long scans, which also read beyond the first rows."""
 
 AgeOf = Callable[[int, int], int]
 """(zxid, time of a znode's last change) -> the znode's age in ms."""
@@ -32,8 +36,8 @@ def reapable(
 ) -> list[tuple[bytes, int, int]]:
     """Return (path, mzxid, pzxid) of at most `limit` znodes that are due, the oldest first.
 
-    After a clock was set, the first rows may only seem to be due. Every TURN_MS a look therefore
-    reads `limit` further rows too, other ones each time.
+    After a clock was set, the first rows may only seem to be due, and would hide the rest. So every
+    TURN_MS the scan also reads `limit` later rows, different ones each time.
 
         latest_ms: the time of day; later, if znodes were written while the clock was ahead.
         age_of: gives a znode's age. Without it, `latest_ms` alone decides.
@@ -57,7 +61,7 @@ def reapable(
 def _seem_due(
     store: Store, latest_ms: int, limit: int, *, emptied: bool
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the first rows that are due and, in a long look, as many later ones."""
+    """Yield the first rows that are due and, in a long scan, as many later ones."""
     least = b"" if emptied else rows.number_key(1)  # emptied containers are due from 0 on
     asked = itertools.islice(store.rows(Table.REAPABLE, b"", least), ROWS_MAX)
     due = itertools.takewhile(lambda row: rows.number_in(row[0]) < latest_ms, asked)

@@ -6,8 +6,8 @@
 getData replies with everything behind the ACL, exists with the last 68 bytes. All numbers are
 big-endian, as on the wire.
 
-The checksum is a CRC-32 of the path and the rest of the record. It detects damage on disk, and it
-is the znode's term in the digest of the state.
+The checksum is a CRC-32 of the path and the rest of the record. It detects damage on disk, and is
+added to the digest, the sum by which replicas compare their states.
 """
 
 import zlib
@@ -40,12 +40,10 @@ CREATES_AT: Final = 13
 ACL_LENGTH_AT: Final = 21
 ACL_AT: Final = 25
 OPEN_ACL: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
-"""world:anyone with all permissions. Nearly every znode has it, so writes compare it as bytes.
-Each write reads it several times, which is why this compiled module defines it."""
+"""world:anyone with all permissions. Nearly every znode has it, so writes compare it as bytes. It
+is defined here because a compiled module reads its own constants faster."""
 OPEN_ACL_PREFIXED: Final = len(OPEN_ACL).to_bytes(4, "big") + OPEN_ACL
-"""The open ACL as it is stored at `ACL_LENGTH_AT`."""
 OPEN_BODY_AT: Final = ACL_AT + len(OPEN_ACL)
-"""Where the data begins in a record with the open ACL."""
 STAT: Final = Struct(">qqqqiiiqiiq")
 STAT_SIZE: Final = 68
 # Offsets within the Stat.
@@ -99,7 +97,6 @@ def sealed(path: bytes, content: bytes) -> bytes:
 
 
 def _sealed(path: bytes, record: BytesWriter) -> bytes:
-    """Like `sealed`. Reusing the writer is faster than making another."""
     content = record.getvalue()
     record.truncate(0)
     write_i32_be(record, wrapped(crc32_over(path, content)))
@@ -207,7 +204,7 @@ def next_version(version: int) -> int:
 
 
 def checksum_of(record: bytes) -> int:
-    """Return a record's term in the digest."""
+    """Return a record's checksum, which is part of the digest."""
     term: int = read_i32_be(record, 0)
     return term & 0xFFFFFFFF
 

@@ -1,7 +1,7 @@
 """The rows of the tables beside the znodes: their checksums and their keys.
 
-A stored value is `checksum u32 | value`. The checksum covers table, key and value, and is the row's
-term in the digest.
+A stored value is `checksum u32 | value`. The checksum covers table, key and value, and is added to
+the digest, the sum by which replicas compare their states.
 """
 
 from hashlib import blake2b

@@ -2,6 +2,9 @@
 
 A session's attachment starts at 1 and rises each time a client resumes the session. Every write
 names its attachment, so writes from an older connection are refused.
+
+A *local* session is known to one replica only. If its client tries to resume it at another, the
+session is *barred*: it is over, and gets a row only so that its late writes are refused.
 """
 
 import hmac
@@ -19,10 +22,9 @@ PASSWORD_SIZE: Final = 16
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
 """The ids of sessions that began as local ones: see `coord.replica.local_sessions`."""
 BARRED: Final = (1 << 31) - 1
-"""The attachment of a barred session: it is over, and its row stays to refuse late writes."""
+"""The attachment of a barred session."""
 
 _VALUE: Final = Struct(">Ii")
-"""attachment, timeout_ms"""
 
 
 @frozen
@@ -52,7 +54,6 @@ class SessionTable:
     def __init__(self, tree: DataTree) -> None:
         self._tree = tree
         self.attachments: dict[int, int] = {}
-        """Session id -> current attachment."""
         self._timeouts_ms: dict[int, int] = {}
         self._barred: set[int] = set()
         for key, value in tree.store.rows(Table.SESSIONS):
@@ -64,7 +65,8 @@ class SessionTable:
         self.ending: dict[int, bytes] = {
             rows.number_in(key): value[4:] for key, value in tree.store.rows(Table.ENDING)
         }
-        """A copy of the table ENDING. The session that has waited longest comes first."""
+        """A copy of the table ENDING: ended session -> key of its last deleted ephemeral znode. The
+        session that has waited longest for more deletions comes first."""
 
     @property
     def living_count(self) -> int:

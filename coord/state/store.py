@@ -27,20 +27,20 @@ class Table(IntEnum):
     META = 0  # the state row, the genesis settings, the path key
     SESSIONS = 1  # session id -> attachment, timeout
     EPHEMERALS = 2  # session id + hash of the path -> path
-    ORIGINS = 3  # replica id -> its last applied start and number
+    ORIGINS = 3  # replica id -> process start and number of its last applied write
     REAPABLE = 4  # due time + hash of the path -> path
     DESCENDANTS = 5  # path (hashed when long) -> number of descendants below the children
     ENDING = 6  # id of an ended session -> key of its last deleted ephemeral znode
-    UNCOUNTED = 7  # path (hashed when long) -> zxid at which its quota began, path
+    UNCOUNTED = 7  # path of a quota still to be counted (hashed when long) -> its zxid, path
 
 
 PATH_KEY: Final = b"path_key"
-"""Key of the META row whose value, after its 4 bytes of checksum, keys the hash of paths."""
+"""Key of the META row that holds the secret for hashing paths, after 4 bytes of checksum."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Listing:
-    """A snapshot of many short values, to be read in slices.
+    """A snapshot of many short values, to be read a few at a time.
 
     The reader must close it soon: until then, the tree's file cannot reuse pages.
     """
@@ -94,7 +94,7 @@ class Store(ABC):
 
     @abstractmethod
     def listing(self, path: bytes) -> Listing:
-        """Return a snapshot of `children`, to be read in slices."""
+        """Return a snapshot of `children`, to be read a few at a time."""
 
     @abstractmethod
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:

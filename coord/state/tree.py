@@ -1,22 +1,23 @@
 """A replica's znodes and rows, with their counters and their digest.
 
-Every replica applies the same operations, so every replica holds the same bytes. Replicas verify
-that by comparing digests. The digest is the sum of the checksums of all znodes and rows, updated
-with each change. The row (META, "state") holds the counters and is written once for each entry.
+Rows are the entries of small tables beside the znodes, such as sessions. Every replica applies the
+same operations, so every replica holds the same bytes. Replicas verify that by comparing digests.
+The digest is the sum of the checksums of all znodes and rows, updated with each change. The row
+(META, "state") holds the counters and is written once for each log entry.
 
 Every change of a znode goes through `DataTree`, which keeps these invariants:
 
 1. Every znode but the root has a parent, whose numChildren and cversion count it.
 2. EPHEMERALS lists each ephemeral znode under its owner.
-3. REAPABLE lists each childless container and TTL node under its due time.
+3. REAPABLE lists each childless container and TTL node under the time at which it may be deleted.
 4. DESCENDANTS holds, for each znode but the root, the number of descendants below its children.
    There is no row for 0, so a tree of two levels pays nothing. `save` writes these rows once for
-   each entry. If the row (META, "depth") exists, deeper znodes are not counted: a create would
-   otherwise cost a row for each ancestor.
+   each entry. If the row (META, "depth") exists, znodes below COUNTED_DEPTH get no row: a create
+   would otherwise cost a row for each ancestor.
 5. `sum` is the digest without the row (META, "state").
 
-A run of creates and deletes under one parent defers the update of that parent, and of quota usage.
-Invariants 1, 3, 4 and 5 hold again after `write_deferred`, which must precede any other access.
+Consecutive creates and deletes under one parent update that parent, and quota usage, only once.
+Invariants 1, 3, 4 and 5 are true again after `write_deferred`, which must precede any other access.
 
 The operations validate requests. This module checks nothing.
 """
@@ -91,7 +92,7 @@ class DataTree:
         self._undo: UndoLog | None = None  # during a multi
         # Unsaved changes of DESCENDANTS: grandparent -> grandchildren that this entry added.
         self._deeper_changes: dict[bytes, int] = {}
-        # The latest of these changes is kept apart, since the next one is mostly in the same place.
+        # The latest of these changes stays outside the dict: the next usually has its grandparent.
         self._grandparent = b""
         self._grandchildren = 0
         self.deferred = 0
@@ -112,7 +113,7 @@ class DataTree:
         self.node_count, self.ephemeral_count = state.node_count, state.ephemeral_count
         self.data_bytes, self.sum = state.data_bytes, state.sum
         self.digest = self.sum + rows.term_of(Table.META, STATE_KEY, self._state())
-        """As of the last `save`."""
+        """The digest as of the last `save`."""
 
     def save(self) -> None:
         """Write all that is deferred, then the state row. Every entry ends with this."""
@@ -147,7 +148,7 @@ class DataTree:
         """
         if self.deferred and path == self._parent_path:
             return self._parent
-        if self.usage and path in self.usage:  # a later write of the usage would make it stale
+        if self.usage and path in self.usage:  # writing the usage later would outdate the record
             self.write_deferred()
         return self.node(path)
 
@@ -176,7 +177,7 @@ class DataTree:
         return record
 
     def place(self, path: bytes, record: bytes) -> None:
-        """Add a finished record, which its parent counts already."""
+        """Add a finished record. Its parent's Stat must already count it."""
         self._add(path, record, znode.data_length_of(record))
         self._count_deeper(path[: last_slash(path)], 1)
 
@@ -216,7 +217,6 @@ class DataTree:
             self._save_usage()
 
     def _save_usage(self) -> None:
-        """Write the usage into the `zookeeper_stats` znodes, changing only their length."""
         for path, (nodes, size) in self.usage.items():
             old = self.store.get(path)
             if old is not None:
@@ -239,7 +239,8 @@ class DataTree:
         if record[KIND_AT]:
             self._unlist(path, record)
         if znode.creates_of(record) and not self._is_counted(path):
-            self.delete_row(Table.DESCENDANTS, rows.path_key(path))  # left from before level 8
+            # Before format level 8, a znode this deep had a row too.
+            self.delete_row(Table.DESCENDANTS, rows.path_key(path))
 
     def set_data(self, path: bytes, old: bytes, data: bytes) -> bytes:
         """Replace a znode's data; return its Stat."""
@@ -395,7 +396,6 @@ class DataTree:
             self.delete_row(Table.REAPABLE, rows.listed_key(due_of(record), path))
 
     def _count_deeper(self, parent: bytes, by: int) -> None:
-        """Record that the number of a parent's children changed."""
         cut = last_slash(parent)
         if cut <= 0:
             return  # no grandparent, or the root, which has no count

@@ -3,13 +3,13 @@
 Rules (the first four are ZooKeeper's)
 
 1. A watch belongs to a watcher, which is one connection, and ends with it.
-2. One trigger gives a watcher one event, even if several of the returned groups contain it.
+2. One change gives a watcher one event, even if `trigger` returns it in several groups.
 3. A trigger consumes data and child watches, whether or not the event is delivered. Other watches
    stay.
 4. A delete triggers data and child watches. A recursive watch gets no NodeChildrenChanged.
 5. Each watcher has a budget in bytes. `coord.replica.memory` limits all watchers together.
-6. A dropped watcher gets no more events. Its watches are swept out in slices, at least as fast as
-   new ones come.
+6. A watcher whose connection is gone is *dropped*, and gets no more events. `sweep` frees its
+   watches a few at a time, at least as fast as new watches are added.
 """
 
 from collections import deque
@@ -60,13 +60,13 @@ WATCH_BYTES: Final = 160
 BUDGET_BYTES: Final = 64 << 20
 """Room for 250,000 watched paths of 100 bytes."""
 SWEEP_BYTES: Final = 256 << 10
-"""One slice sweeps this much of the dropped watches, in 1 to 2 ms."""
+"""One `sweep` frees this much of the dropped watches, in 1 to 2 ms."""
 _AT_ONCE_BYTES: Final = 4 << 10
 """`drop` sweeps a watcher of up to this size at once."""
 FEW_WATCHERS: Final = 8
 """For a path with more watchers, the table caches the groups that events trigger."""
 _SHARDS: Final = 1024
-"""A dictionary blocks while it resizes. A single one for all paths would block for 0.3 s."""
+"""Paths are spread over so many dictionaries, because resizing a single one blocks for 0.3 s."""
 _SLASH: Final = ord("/")
 
 Key = TypeVar("Key")
@@ -76,7 +76,7 @@ Value = TypeVar("Value")
 def _compact(entries: dict[Key, Value]) -> dict[Key, Value]:
     """Copy a dictionary that has lost most of its entries, since it never shrinks by itself."""
     count = len(entries)
-    if count % 16 == 15 and entries.__sizeof__() > 1000 + 100 * count:  # that call is slow
+    if count % 16 == 15 and entries.__sizeof__() > 1000 + 100 * count:  # __sizeof__ is slow
         return dict(entries)
     return entries
 
@@ -117,8 +117,6 @@ class _PathIndex:
 
 
 class _Watches:
-    """The watches of one watcher."""
-
     def __init__(self, watcher: Hashable, number: int) -> None:
         self.watcher = watcher
         self.number = number
@@ -282,7 +280,6 @@ class WatchTable:
     def _hear(
         self, event: int, path: bytes, here: int | dict[int, None], groups: list[WatcherGroup]
     ) -> None:
-        """Append the group of a path's watchers that the event triggers, unless it is empty."""
         known = self._groups.get(path) if self._groups else None
         group = None if known is None else known.get(event)
         if group is None:
@@ -322,7 +319,6 @@ class WatchTable:
         return lengths
 
     def _take_away(self, own: _Watches, path: bytes, named: int) -> None:
-        """Remove some kinds of a watcher's watches on a path."""
         if self._groups:
             self._groups.pop(path, None)
         kinds = own.kinds[path]
@@ -343,7 +339,6 @@ class WatchTable:
             del self._by_number[own.number]
 
     def _unlist(self, number: int, path: bytes, kinds: int, left: int) -> None:
-        """Remove a watcher from the indexes that the kinds in `left` do not need."""
         if not left:
             self._all.remove(path, number)
         if kinds & ~left & _RECURSIVE:

@@ -1,14 +1,17 @@
 """An archive: a folder of backups and the log entries since, from which any moment is restored.
 
-`archive_files` describes its files. The follower (`coord backup --follow`) writes them.
+`coord backup --follow` writes its files, and `archive_files` describes them. A *receipt* is an
+empty file whose name records that another file exists. An entry's *chain* is a checksum over it and
+all earlier entries.
 
 Rules
 
 1. A backup gets its name only when it is whole. A log file is only appended to: entries lost to
    damage are fetched again, into a later log file.
-2. File numbers rise, starting at the seconds since 1970. So a lost archive that starts again does
-   not reuse the names in its copies. The entries after a backup are in the log files from its
-   number on, which may begin with entries that the backup has.
+2. File numbers rise, starting at the seconds since 1970. So if an archive is lost and begun again,
+   its new files do not overwrite older ones in a copy of it. The entries after a backup are in the
+   log files with the backup's number or a higher one. These may begin with entries that the backup
+   already contains.
 3. Entries are stored unchanged, except for the key for session passwords. Where indexes or chains
    leave a gap, nothing is known about that time.
 """
@@ -44,7 +47,7 @@ from coord.storage.errors import StorageError
 from coord.storage.folder import give_to_owner, locked
 
 FILE_BYTES: Final = 16 << 20
-"""A new log file begins after so many bytes, because copying tools copy whole files."""
+"""A new log file begins after so many bytes, because tools such as rsync copy whole files."""
 
 
 class ArchiveError(StorageError):
@@ -70,8 +73,8 @@ class Trail:
         ensemble = backup.summary.ensemble
         others = (number for number, place in files.places.items() if place[0] != ensemble)
         self._end = min((each for each in others if each > backup.number), default=sys.maxsize)
-        """The first backup of a later ensemble. Its entries might seem to follow this one's,
-        because not every entry has a chain that can be checked."""
+        """The number of a later ensemble's first backup, where reading stops. That ensemble's
+        entries might seem to follow, because not every entry has a chain that can be checked."""
         self._behind: list[Damage] = []
         """The damage found after the last entry so far, which may hide more entries."""
         self._ahead: list[tuple[int, Damage]] = []
@@ -109,7 +112,7 @@ class Trail:
     def loss(self) -> Damage | None:
         """After the iteration, return the damage that ended it early; None if nothing is lost.
 
-        A gap before a usable backup is not a loss by itself: the follower was away.
+        A gap before a usable backup is no loss by itself: `coord backup --follow` was not running.
         """
         files, ensemble = self._files, self._backup.summary.ensemble
         passed = max(
@@ -118,8 +121,8 @@ class Trail:
             if of == ensemble and index <= self.position.index and number < self._end
         )
         end = min((number for number in files.backups if number > passed), default=sys.maxsize)
-        # A backup that bridges a gap has an empty log file. In an archive without receipts,
-        # entries in that file are the only sign that an earlier file was truncated.
+        # A backup taken after a gap has an empty log file. In an archive without receipts, entries
+        # in that file are the only sign that an earlier file was truncated.
         last = end - 1 if end in files.receipts else end
         causes = [x for x in self._behind if passed <= x.number < end and not x.is_torn_end]
         causes += [each for number, each in files.unusable.items() if passed < number < end]
@@ -166,7 +169,7 @@ def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
 def _is_next(position: LogPosition, entry: LogEntry) -> bool:
     if entry.index != position.index + 1:
         return False
-    # Other kinds of entry may have had the key removed, so their chains cannot be checked.
+    # Other kinds of entry may have lost the password key (rule 3), and no longer fit their chain.
     return entry.kind != EntryKind.OPERATIONS or follows(position.chain, entry)
 
 
@@ -181,10 +184,9 @@ class ArchiveWriter:
         self._lock = locked(os.open(folder, os.O_RDONLY | unix.O_DIRECTORY), in_use)
         self._file: BinaryIO | None = None
         self.position = ORIGIN
-        """The position of the last entry in the archive."""
         self.newest: KeptBackup | None = None
         self.log_bytes = 0
-        """The bytes of entries since that backup."""
+        """The bytes of entries since the newest backup."""
         for unfinished in folder.glob(".*.backup.*"):
             unfinished.unlink()
         files = ArchiveFiles(folder)
@@ -193,7 +195,7 @@ class ArchiveWriter:
             if log.exists() and (size := log.stat().st_size) > known_size:
                 write_log_receipt(log, size)
         self.loss: Damage | None = None
-        """The damage that had cost entries after `position` when the archive was opened."""
+        """The damage that hid entries after `position` when the archive was opened, if any."""
         if files.backups:  # a damaged backup is no reason to stop recording entries
             self.newest = files.backups[max(files.backups)]
             trail = Trail(files, self.newest)
@@ -234,7 +236,7 @@ class ArchiveWriter:
         number = self._next_number()
         path = path_of(self.folder, number, "backup")
         with whole_file(path, is_large=True) as file:
-            # Entries that arrive meanwhile follow this backup too.
+            # Entries that arrive during the backup go into the log file with its number.
             self._begin_log(number)
             self.log_bytes = 0
             yield file

@@ -8,14 +8,15 @@
 
 Rules
 
-1. A receipt is an empty file, created once its statement is durable. It reveals a lost or truncated
-   file, even the newest. A log gets a receipt when it begins and when it ends. Older archives have
-   no receipts. In all archives, each backup has a log with its number.
+1. A receipt is an empty file, created once what its name says is durable. It reveals a lost or
+   truncated file, even the newest. A log gets a receipt when it begins and when it ends. Older
+   archives have no receipts. In all archives, each backup has a log with its number.
 2. A log may have a torn end: the first bytes of one record, or zeros in place of whole records, as
    after a power cut. Any other bad record is damage.
-3. An entry repeats its length. So a damaged length does not pass for a torn end, and the records
-   after damage can be found.
-4. A disk loses whole sectors. Zeros that may have begun at a sector boundary are damage.
+3. A record has its length twice: at its start, and inside the entry. So a damaged length does not
+   pass for a torn end, and the records after damage can be found.
+4. A disk loses whole sectors. So zeros that may have begun at a sector boundary count as damage,
+   not as a torn end.
 """
 
 import errno
@@ -86,7 +87,6 @@ class ArchiveFiles:
         self.backups: dict[int, KeptBackup] = {}
         """The backups not known to be damaged, by number, the oldest first."""
         self.unusable = {each.number: each for each in known if each.is_of_backup}
-        """The backups that are damaged or missing."""
         self.receipts: dict[int, tuple[str, int]] = {}
         """The ensemble and the index of each backup that has a receipt."""
         self.logs: dict[int, int] = {}
@@ -217,7 +217,6 @@ def _end_of_record(data: bytes, at: int) -> int:
 
 
 def _entry_at(data: bytes, at: int) -> bytes:
-    """Return the entry of an intact record; else b""."""
     if at + _HEAD_BYTES > len(data):
         return b""
     end = _end_of_record(data, at)

@@ -12,9 +12,9 @@ from coord.storage.backups import BackupError, read
 from coord.storage.device import drop_cached
 
 NEWEST_LOGS: Final = 2
-"""So many of the newest logs are reread often: the ensemble can still resend their entries."""
+"""So many of the newest log files are reread often, while the ensemble can still resend them."""
 BYTES_PER_S: Final = 1 << 20
-"""Each of them is read at no more than this rate: a full one every 16 s."""
+"""Each of those files is read at no more than this rate: a full one every 16 s."""
 READ_AGAIN_S: Final = 6 * 3600.0
 """An unchanged file is reread after this time; each `look` rereads at most one."""
 
@@ -42,7 +42,7 @@ class _Reading:
 
 
 class ArchiveScrub:
-    """Remembers which files of an archive were read and when. A follower may write meanwhile."""
+    """Remembers which files were read and when. `coord backup --follow` may write meanwhile."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -70,7 +70,7 @@ class ArchiveScrub:
             if last is None or path in due[:1] or last.is_outdated(now, is_newest=is_newest):
                 self._read[path] = now
                 found += (each for each in _damage_in(files, path) if each not in self._told)
-        if any(each.fault == MISSING for each in found):  # the follower may have just removed it
+        if any(each.fault == MISSING for each in found):  # it may have just been removed as too old
             kept = ArchiveFiles(self._folder).logs
             found = [each for each in found if each.number in kept]
         self._told.update(found)

@@ -1,6 +1,6 @@
 """The backup file: a whole tree at one zxid, with every byte checksummed.
 
-    coord backup 1 CHECKSUM SUMMARY\\n       a line of text: format, CRC-32 of the rest, JSON
+    coord backup 1 CHECKSUM SUMMARY\n       a line of text: format, CRC-32 of the rest, JSON
     length u32 | chunk                      repeated: the chunks of `snapshots`, END included
 
 Rules
@@ -8,7 +8,8 @@ Rules
 1. A file is whole if it ends with END, the counts are right, and its records have the digest that
    the replicas had at that zxid.
 2. The key for session passwords is left out, so a reader cannot take over a session. A restore
-   draws a new key. The key's row keeps its old checksum, which is part of the digest.
+   draws a new key. The row that held the key keeps its old checksum, because the digest is a sum of
+   such checksums.
 3. Releases only add fields to the summary, and readers ignore unknown fields.
 """
 
@@ -36,7 +37,6 @@ from coord.storage.tree import TreeStore
 from coord.storage.tree_file import Checkpoint, record_in
 
 FORMAT: Final = 1
-"""The version of the file; a higher one is refused."""
 FIRST_LINE_MAX: Final = 64 << 10
 _MAGIC: Final = b"coord backup "
 _LENGTH: Final = Struct("<I")
@@ -85,8 +85,9 @@ class Backup:
     ) -> "Backup | None":
         """Begin a backup of the tree's last checkpoint.
 
-        Returns None if that is older than `least_index`, or the tree cannot be shared yet. `look`
-        gets the record of each znode first, and may raise to end the backup.
+        Returns None if that is older than `least_index`, or the tree is still being checked or
+        recovered after a start. `look` gets the record of each znode first, and may raise to end
+        the backup.
         """
         shared = tree.share()
         if shared is None:
@@ -110,7 +111,7 @@ class Backup:
             records=records,
         )
         settings = _without_key(transaction.get(_SETTINGS_ROW, b"", rows))
-        # The previous configuration, in `follows`, holds the key too.
+        # `follows` holds the previous configuration, and with it the password key.
         bare = attrs.evolve(configuration, settings=settings[4:-4], follows=b"")
         checkpoint = Checkpoint(checkpoint.position, bare.encode())
         rows_sent = {_SETTINGS_ROW: settings}
@@ -177,7 +178,7 @@ def pieces_in(file: BinaryIO) -> Iterator[bytes]:
         size = int.from_bytes(length, "little")
         chunk = file.read(size) if size <= _PIECE_MAX else b""
         if len(length) < _LENGTH.size or len(chunk) < size:
-            return  # cut short
+            return
         yield length + chunk
 
 
@@ -206,7 +207,6 @@ def shown_digest(digest: int) -> str:
 
 
 def _without_key(stored: bytes) -> bytes:
-    """Return the settings' row without the key for session passwords (rule 2)."""
     value = verified(_SETTINGS_ROW, stored)
     assert value is not None, "the tree was founded"
     return with_checksum(_SETTINGS_ROW, value[:4] + _keyless(value[4:]))
@@ -217,7 +217,7 @@ def _keyless(settings: bytes) -> bytes:
 
 
 def without_key(entry: LogEntry) -> LogEntry:
-    """Return a log entry without that key (rule 2); its chain stays unchanged."""
+    """Return a log entry without the password key (rule 2); its chain checksum stays unchanged."""
     if entry.kind != EntryKind.CONFIGURATION:
         return entry
     configuration = Configuration.decode(entry.payload)

@@ -22,7 +22,6 @@ class AppliedState:
         self.machine = StateMachine(tree)
         self.point = tree.point
         self.configuration = tree.configuration
-        """The encoded configuration at that entry."""
 
     def apply(self, entry: LogEntry, last_zxid: int | None = None) -> None:
         """Apply the next entry, but none of its operations after `last_zxid`."""
@@ -80,7 +79,7 @@ def bring_up_to_date(tree: TreeStore, log: DurableLog, last: int) -> None:
 
 
 def finish_checkpoint(tree: TreeStore) -> None:
-    """Scrub the whole tree, and complete a checkpoint that a crash has interrupted."""
+    """Check all pages of the tree, and complete a checkpoint that a crash has interrupted."""
     while tree.scrub(LOOK_S):
         pass
     unfinished = tree.unfinished()

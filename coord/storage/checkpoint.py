@@ -1,15 +1,16 @@
-"""Writes a checkpoint: one memtable goes into LMDB atomically, while the loop keeps serving.
+"""Writes a checkpoint: the tree's changes in memory (a memtable) go into LMDB atomically.
 
-The loop does the puts, in slices. Another thread only begins and commits each transaction, because
-LMDB's binding releases the GIL around every put. Measured for 20,000 znodes among 1,000,000, beside
-a busy loop (`python -m benchmarks storage`; commits add 7 µs a znode to both):
+The event loop does the puts, a few at a time, and serves clients in between. Another thread only
+begins and commits each transaction, because LMDB's binding releases the GIL around every put.
+Measured for 20,000 znodes among 1,000,000, beside a busy loop (`python -m benchmarks storage`;
+commits add 7 µs a znode to both):
 
     all puts in another thread       21 to 77 µs of CPU a znode, 1 to 17 s, pauses of 8 to 200 ms
     puts by the loop in slices       15 µs of CPU a znode, 0.3 to 0.5 s, no pause over 3 ms
 
 LMDB requires one thread to begin and end a write transaction. The loop cannot commit and leave only
-the flush to the thread: the meta page could then reach the disk first, and LMDB would trust it
-after a power cut.
+the flush to the thread: LMDB's meta page, which points to the new pages, could then reach the disk
+first, and LMDB would trust it after a power cut.
 
 A transaction keeps its changed pages in memory: 80 MB for 20,000 scattered znodes. Changes that
 surely touch few pages, such as new children with rising names, are one transaction. Other changes
@@ -46,18 +47,18 @@ Pair = TypeVar("Pair", bound=tuple[bytes, Any])
 _SLASH: Final = b"/"[0]
 _KEY: Final = itemgetter(0)
 _PAGE_SHARE: Final = 2000
-"""The fewest bytes that share a 4 KiB page: half of it, after a split."""
+"""A 4 KiB page holds at least about this many bytes: it is half full after a split."""
 _NODE_BYTES: Final = 40
 """What a record takes in a page beside its bytes and name: key prefix, checksum and headers."""
 
 
 class SortedChanges:
-    """Sorts the changes of a frozen memtable into LMDB's key order, in slices.
+    """Sorts the changes of a memtable into LMDB's key order, in short steps.
 
     Sorted puts touch each page once. Siblings are adjacent in LMDB and often arrive in order, so
     the changes are grouped into families by parent, and each family is sorted by itself.
 
-    After each `run` items of work without a result, the generators yield None or empty lists.
+    The generators yield None or an empty list after every `run` items, so the caller can pause.
     """
 
     def __init__(
@@ -79,8 +80,8 @@ class SortedChanges:
     def gather(self) -> Iterator[None]:
         """Group the changes, and compute `pages_max`.
 
-        New children above all stored names share pages. Any other change, or a hashed name, may
-        touch and split a page of its own.
+        New children whose names sort after all stored siblings share pages. Any other change, or a
+        name so long that its key is a hash, may touch and split a page of its own.
         """
         for items in slices(self.records.items(), self._run):
             self._group(items)
@@ -123,7 +124,6 @@ class SortedChanges:
         self._bytes += size
 
     def _nodes(self, turn: int) -> Iterator[list[Change]]:
-        """Yield the changed znodes in key order."""
         keys, families, run = self._keys, self._families, self._run
         order: list[tuple[bytes, bytes]] = []
         for parents in slices(families, run):
@@ -157,7 +157,6 @@ def slices(items: Iterable[Item], size: int) -> Iterator[list[Item]]:
 
 
 def _in_order(pairs: list[Pair], run: int, size: int) -> Iterator[list[Pair]]:
-    """Sort pairs by their distinct keys, and yield `size` at a time."""
     runs: list[list[Pair]] = []
     for part in slices(pairs, run):
         part.sort(key=_KEY)
@@ -185,9 +184,8 @@ class CheckpointLimits:
     step_bytes: int = 4 << 20
     """Bytes of records in one transaction."""
     piece_bytes: int = 1900
-    """The size of a journal piece. Two fit a page; longer ones would need runs of free pages."""
+    """The size of a journal value. Two fit a page; longer ones would need adjacent free pages."""
     encode_bytes: int = 16 << 10
-    """Bytes of records encoded at once."""
     turn: int = 32
     """Puts between two reads of the clock: about 0.1 ms."""
     run: int = 512
@@ -276,7 +274,8 @@ class CheckpointWriter:
             yield from self._write_journal()
             yield from self._merge()
         else:
-            self._open.drop(self._file.journal, delete=False)  # an incomplete one
+            # a crash may have left an incomplete journal
+            self._open.drop(self._file.journal, delete=False)
             for _ in self._put_in_order():
                 yield False
             self._file.put_state(self._open, b"point", self.checkpoint.encode())
@@ -333,8 +332,8 @@ class CheckpointWriter:
             yield len(rows) + len(nodes), size
 
     def _put(self, changes: list[Change], database: Database) -> int:
-        """Put or delete a few values; return how many bytes they have."""
-        items: list[Any] = []  # the changes that have a value
+        """Put or delete a few values; return their size in bytes."""
+        items: list[Any] = []
         size = 0
         for change in changes:
             value = change[1]
@@ -355,7 +354,6 @@ class CheckpointWriter:
 
 
 def _encoded(records: dict[bytes, bytes | None], size_min: int) -> Iterator[bytes]:
-    """Encode records for the journal, at least `size_min` bytes at a time."""
     parts: list[bytes] = []
     size = 0
     for name, record in records.items():

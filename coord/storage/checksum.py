@@ -1,7 +1,7 @@
 """The checksum of every stored value, because LMDB has none.
 
-It is a CRC-32 over key and value, so a value under the wrong key fails too. It follows the value in
-little-endian order, which makes the CRC-32 over all three a constant.
+It is a CRC-32 over key and value, so a value under the wrong key fails too. The checksum follows
+the value in little-endian order, so the CRC-32 over key, value and checksum is a constant.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
 """Flushes that reach the device on every system.
 
 On macOS, `fsync` leaves the bytes in the drive's cache, and only `F_FULLFSYNC` survives a power
-cut. LMDB uses that for a whole commit from 0.9.36 on, which the package lmdb has from 3.0 on.
-pyproject.toml requires that version on macOS.
+cut. LMDB uses `F_FULLFSYNC` for a whole commit from 0.9.36 on. So on macOS pyproject.toml requires
+the package lmdb 3.0, which contains that version.
 """
 
 import errno
@@ -21,7 +21,7 @@ def flush_file(descriptor: int) -> None:
         try:
             unix.fcntl.fcntl(descriptor, _FULL_FLUSH)
         except OSError as error:
-            if error.errno not in _NOT_OFFERED:  # a second flush would hide that this one failed
+            if error.errno not in _NOT_OFFERED:  # falling back to fsync would hide the failure
                 raise
         else:
             return

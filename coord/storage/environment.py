@@ -2,10 +2,11 @@
 
 Rules
 
-1. The map is a large address range, and is never resized. A process usually has 128 TiB, but only
-   512 GiB on small ARM boards, and less under `ulimit -v`. The map then gets a quarter of the
-   largest free range, which leaves room for a second tree during a transfer. The file is only as
-   long as what was written. `writemap` stays off: it would turn a full disk into a crash.
+1. The memory map of a file is a large address range, and is never resized. A process usually has
+   128 TiB, but only 512 GiB on small ARM boards, and less under `ulimit -v`. The map then gets a
+   quarter of the largest free range, which leaves room for a second tree while a snapshot arrives.
+   The file is only as long as what was written. `writemap` stays off: it would turn a full disk
+   into a crash.
 2. A failed commit raises `StorageFailed`. It is not retried, and nothing is written after it.
 3. A new file or folder is durable only after its parent folder is flushed.
 4. A truncated file is extended with zeros to its recorded length, because reading a missing page
@@ -49,7 +50,7 @@ LOG: Final = "log"
 SHARE: Final = 4
 """If address space is short, a map takes the largest free range divided by this."""
 MAP_BYTES_MIN: Final = 128 << 20
-"""A replica needs this much: the log keeps 16 MiB, plus all entries since the last checkpoint."""
+"""The smallest usable map: the log keeps 16 MiB, plus all entries since the last checkpoint."""
 
 _NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _NO_ROOM_TEXTS: Final = tuple(os.strerror(code) for code in _NO_ROOM)
@@ -57,7 +58,7 @@ _ROOM_BYTES_MIN: Final = 4 << 20
 """With less than this free, any failed write counts as a full disk."""
 
 _MAGIC_OF_LMDB_1_AT: Final = 24
-"""LMDB 0.9 has it at 16."""
+"""The offset of the magic number in a file of LMDB 1. In LMDB 0.9 it is 16."""
 
 _OPEN_FILE: Final = "/proc/self/fd/{}"
 """The path of an open file, even one without a name."""
@@ -165,7 +166,7 @@ def whole_file(path: Path, *, is_large: bool = False) -> Iterator[BinaryIO]:
 def _nameless(folder: Path) -> tuple[int, None] | None:
     """Open a file without a name, which vanishes with its writer; None if that is unsupported.
 
-    A hidden file as large as a backup, left behind each night, would fill the disk unnoticed.
+    A nightly backup that is killed would otherwise leave hidden files until the disk is full.
     """
     if not hasattr(os, "O_TMPFILE"):
         return None
@@ -277,7 +278,6 @@ class Environment:
             raise
 
     def _lengthen(self, length_max: int) -> None:
-        """Extend a truncated file to its recorded length (rule 4)."""
         file, length = self.path / DATA, self.pages_used * self.page_bytes
         if length > length_max:
             raise self._damage(f"{file} is damaged: it cannot have {length} bytes")

@@ -29,7 +29,7 @@ class Damaged(StorageError):  # noqa: N818 - says what happened
 
 
 class DamagedEntry(Damaged):
-    """An entry of the log is damaged or missing; peers can repair it, by its chain."""
+    """An entry of the log is damaged or missing; peers can send it again."""
 
     def __init__(self, index: int) -> None:
         super().__init__(f"entry {index} of the log is damaged")
@@ -37,7 +37,7 @@ class DamagedEntry(Damaged):
 
 
 class DamagedLog(Damaged):
-    """The log's pages or hard state are damaged: the folder counts as a lost disk."""
+    """The log's pages or its stored epochs are damaged: the folder counts as a lost disk."""
 
 
 class DamagedTree(Damaged):
@@ -49,4 +49,4 @@ class SnapshotError(StorageError):
 
 
 class TransferExpired(StorageError):  # noqa: N818 - says what happened
-    """A transfer had to give up its view of the tree; it restarts from a newer checkpoint."""
+    """Sending a snapshot was given up; the transfer restarts from a newer checkpoint."""

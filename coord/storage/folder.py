@@ -1,6 +1,8 @@
 """The data folder of one replica: its lock, its identity and its trees. See docs/storage.md.
 
-coord writes nothing to a folder that holds foreign files, except those that a new volume has.
+A tree is a subfolder with the znodes. A snapshot arrives as a new tree, and the log records which
+tree is valid. coord refuses a folder that holds foreign files, other than `lost+found` and the
+like.
 """
 
 import json
@@ -84,7 +86,7 @@ class DataFolder:
         return f"tree.{max(map(_number, self.trees()), default=0) + 1}"
 
     def remove_tree(self, name: str) -> None:
-        """Remove a tree that the log does not name."""
+        """Remove a tree. It must not be the valid one."""
         self._refuse_replaced()
         try:
             shutil.rmtree(self.tree_path(name))
@@ -102,7 +104,6 @@ class DataFolder:
                 self.remove_tree(name)
 
     def _refuse_replaced(self) -> None:
-        """Raise StorageFailed if the path no longer leads to the folder that was opened."""
         with suppress(OSError):
             if os.path.samestat(self._opened, self.path.stat()):
                 return
@@ -144,7 +145,7 @@ def _way_to_identity(path: Path, replica_id: int | None) -> str:
 def _refuse_lost_identity(path: Path, replica_id: int | None) -> None:
     """Refuse a folder that holds a tree but no identity, and say how to repair it.
 
-    A log without a tree is another case: the log's volume is mounted, and the folder's is not.
+    A folder that holds only a log is another case: its own volume may not be mounted.
     """
     if any(file.stat().st_size for file in path.glob(f"tree.*/{DATA}")):
         raise DataFolderError(
@@ -161,13 +162,13 @@ def give_to_owner(path: Path) -> None:
     for part in path.iterdir() if owner.st_uid else ():
         if not _OF_NEW_VOLUME.fullmatch(part.name):
             for made in (part, *part.rglob("*")):
-                with suppress(OSError):  # some shares refuse; the next start then names the file
+                # network shares may refuse; the next start reports the file
+                with suppress(OSError):
                     unix.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 @contextmanager
 def _usable(path: Path) -> Iterator[None]:
-    """Turn an OSError into a DataFolderError that names the cause."""
     try:
         yield
     except OSError as error:
@@ -206,7 +207,7 @@ def _refuse_foreign(path: Path, replica_id: int) -> None:
     foreign = _contents(path) - {LOCK, _IDENTITY_UNFINISHED}
     if foreign == {LOG} and (path / LOG).is_dir() and not _contents(path / LOG):
         return  # a new volume for the log; there is no tree, so no log was lost
-    # checked last: another process may be starting
+    # The identity is checked last, because a process that is starting may have just written it.
     if not foreign or (path / IDENTITY).exists():
         return
     _refuse_lost_identity(path, replica_id)
@@ -230,7 +231,6 @@ def _contents(path: Path) -> set[str]:
 
 
 def _read_identity(path: Path, expected: int | None) -> tuple[int, int] | None:
-    """Return the folder's format and its replica's id; None if the file is missing."""
     try:
         text = (path / IDENTITY).read_bytes()
     except FileNotFoundError:
@@ -256,7 +256,6 @@ def _write_identity(path: Path, layout: int, replica_id: int) -> None:
 
 
 def _claim(path: Path, replica_id: int) -> int:
-    """Check a folder's identity, or write that of a new folder; return the folder's format."""
     identity = _read_identity(path, replica_id)
     if identity is None:
         _write_identity(path, _FIRST_FORMAT, replica_id)

@@ -1,10 +1,11 @@
 """Founds a new ensemble from an existing state: a backup, or the folder of a last survivor.
 
-The state goes into a tree that the log does not name yet. One log transaction then names the tree
-and sets the log's base and the first configuration, so the switch is atomic. This replica is the
-only voter. The others start with empty folders, fetch the state, and then become voters.
+The state goes into a new tree. One log transaction then makes that tree the valid one, and sets
+where the log begins and the first configuration, so the switch is atomic. This replica is the only
+voter. The others start with empty folders, fetch the state, and then become voters.
 
-A rescue keeps the old log and tree in a subfolder, which is a data folder itself.
+A *rescue* founds the ensemble from a survivor's folder. It keeps the old log and tree in a
+subfolder, which is a data folder itself.
 """
 
 import secrets
@@ -52,7 +53,7 @@ from coord.storage.tree import TreeStore
 from coord.storage.tree_file import record_in
 
 KEPT: Final = "before-rescue"
-"""The name of that subfolder; the old ensemble's number follows."""
+"""The name of the subfolder that a rescue keeps; the old ensemble's number follows."""
 
 
 @frozen
@@ -116,7 +117,6 @@ def restore(
 
 
 def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> str:
-    """Return a warning if passwords may not match the backup's ACLs; else ""."""
     if not sizes or set(used) <= set(stored) or set(stored) <= set(used):
         return lockout(sizes, used)
     return (
@@ -134,16 +134,15 @@ class Survivor:
     """The configuration of the ensemble that has lost its quorum."""
     replica: int
     epoch: int
-    """The current epoch. A log of a later one has all committed entries, even if shorter."""
+    """The current epoch. A log of a later epoch has all committed entries, even if shorter."""
     last_index: int
     """The log's last entry. Anything that the others committed after it is lost."""
     commit_index: int
-    """Entries up to here were known to be committed."""
     zxid: int
     """The last operation that survives, including uncommitted entries."""
     time_ms: int
     sessions: int
-    """How many sessions end, with so many `ephemerals`."""
+    """How many sessions the rescue ends. `ephemerals` counts their znodes."""
     ephemerals: int
     damaged_index: int | None
     """The next entry, if the log ends early because that entry is damaged."""
@@ -221,7 +220,6 @@ def rescue_last_disk(path: Path) -> Path | None:
 
 
 def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
-    """Tell whether all other voters have lost the disks with which they were admitted."""
     voters = {(m.id, m.disk_id) for m in configuration.members if m.role == MemberRole.VOTER}
     others = {disk for disk in voters if disk[0] != replica}
     return bool(others) and others != voters and others <= lost
@@ -252,7 +250,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
             ),
         )
         encoded = configuration.encode()
-        # The position of an imaginary entry, so that no log of the old ensemble has this chain.
+        # The new log begins after an imaginary entry, so its chain checksums match no old log's.
         point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
         refound(tree, configuration, time_ms)
         write_checkpoint(tree, point, encoded)
@@ -262,7 +260,6 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
 
 
 def _in_first_role(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:
-    """Return a member in its first role: this replica votes, and the other voters are learners."""
     if member.id == replica:
         return attrs.evolve(member, disk_id=disk_id, role=MemberRole.VOTER)
     is_observer = member.role == MemberRole.OBSERVER
@@ -271,7 +268,7 @@ def _in_first_role(member: EnsembleMember, replica: int, disk_id: int) -> Ensemb
 
 
 def _link(source: Path, target: Path) -> None:
-    """Link the old tree's file. Nobody writes to it once the log names another tree."""
+    """Hard-link the old tree's file. Nobody writes to it once another tree is the valid one."""
     try:
         target.hardlink_to(source)
     except OSError:  # some file systems have no hard links
@@ -279,7 +276,6 @@ def _link(source: Path, target: Path) -> None:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """Copy a file that nobody writes to, durably."""
     shutil.copyfile(source, target)
     target.chmod(0o600)
     with target.open("rb") as copied:

@@ -1,30 +1,32 @@
-"""The durable log, in LMDB: entries and hard state. See docs/storage.md.
+"""The durable log, in LMDB: entries and hard state (epochs, commit index, where the log ends).
 
-The log also names the folder of the valid tree, because a snapshot arrives in a new folder. The
-*flush mark* is a small file that records the last flushed write. A start needs it to tell a torn
-write from a damaged one.
+The log also records which folder holds the valid tree, because a snapshot arrives in a new folder.
+A write is an LMDB transaction, or a *frame*: a small record appended to the write-ahead file. The
+next transaction moves the entries of all frames into LMDB. The *flush mark* is a small file that
+records the last flushed write. A start needs it to tell a torn write from a damaged one
+(docs/storage.md).
 
 Rules
 
-1. A write is atomic, even if it holds a new history and its epoch.
+1. A write is atomic, even if it replaces entries and changes the epoch.
 2. Entries have consecutive indexes: `base.index + 1 .. last_index`.
 3. Each transaction trims a bounded number of entries.
-4. Each transaction stores the hard state with the transaction's number, and ends with one flush. A
-   small write may be a frame of the write-ahead file instead. Readers see no difference.
+4. Each transaction stores the hard state with the transaction's number, and ends with one flush.
+   Readers cannot tell frames from transactions.
 5. Readers see the log up to the first damaged entry (`find_damage`). The hidden entries stay on
-   disk until others replace them, because the disk may be repaired.
+   disk until new entries replace them, because the disk may be repaired.
 
-A write has three steps. The loop calls `stage`, which does the puts. A thread calls `commit`, or
-the loop does if it is idle. The loop then calls `finish`, which makes the write visible. The puts
-stay in the loop because each LMDB call releases the GIL: beside a busy loop, one entry takes 0.25
-ms (99 %: 1.1 ms) this way, and 0.36 ms (3.8 ms) if the thread does everything.
+A write has three steps. The event loop calls `stage`, which does the puts. A thread calls `commit`,
+or the loop does if it is idle. The loop then calls `finish`, which makes the write visible. The
+puts stay in the loop because each LMDB call releases the GIL: beside a busy loop, one entry takes
+0.25 ms (99 %: 1.1 ms) this way, and 0.36 ms (3.8 ms) if the thread does everything.
 
 Several frames may be in flight, and become visible in order. A transaction is in flight alone.
 
-LMDB's own locks are off, so that any thread may commit. `stage` admits one writer at a time. The
-read transaction is never too old: transaction N reuses only pages that neither N - 1 nor N - 2 can
-see, and the reader is renewed before N + 1 begins. It is never renewed during a commit, when it
-could read half a meta page.
+LMDB's own locks are off, so that any thread may commit. `stage` admits one writer at a time. No
+write overwrites a page of the open read transaction: transaction N reuses only pages that neither N
+- 1 nor N - 2 can see, and the reader is renewed before N + 1 begins. The reader is never renewed
+during a commit, when it could read half a meta page.
 """
 
 import os
@@ -47,9 +49,9 @@ from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
 
 REASON_BYTES_MAX: Final = 500
-"""Limits the reason for distrusting a tree, so that the log's small records fit into one page."""
+"""Limits the text of `distrust`, so that the log's small records fit into one page."""
 TRIM_MAX: Final = 200
-"""A transaction trims at most so many entries (0.2 ms), plus as many as it takes from frames."""
+"""A transaction trims at most so many entries (0.2 ms), plus as many as it moves from frames."""
 
 _index: Final = records.INDEX.pack
 
@@ -84,7 +86,7 @@ class DurableLog:
     def __init__(
         self, environment: Environment, mark: FlushMark, frames: list[Frame], damaged_frames: int
     ) -> None:
-        """Replay the frames in the transaction of this start. Use `recovery.open_log`."""
+        """Move the frames of the last run into LMDB. Use `recovery.open_log`."""
         self._environment = environment
         self._mark = mark
         self.damaged_frames = damaged_frames
@@ -101,26 +103,23 @@ class DurableLog:
         """The transaction in flight: begun, and not yet visible."""
         self._transaction_number = 0
         self._next_state = self._state
-        """The state after that transaction."""
         self._flushes_mark = True
-        """Whether the flush mark is flushed too, after that transaction. The start's transaction
-        needs that, and so does one with a large record: without the mark it would count as torn."""
+        """Whether the commit also flushes the flush mark. The first transaction after a start needs
+        that. So does one with a large record, which recovery drops as torn unless the mark covers
+        it."""
         self._is_committed = False
         """The committing thread sets this, and `finish` clears it."""
 
         self.writes_ahead = False
-        """Whether small writes go to the write-ahead file."""
         cycle = Cycle(self._reader.id(), os.urandom(SECRET_BYTES))
         self._ahead = WriteAhead(environment.path, cycle)
         self._ends_ahead: deque[tuple[HardState, int]] = deque()
         """The hard state and the last index after each frame in flight."""
         self._marked = cycle.number, 0
-        """The flush mark as last written."""
-
         self.disk_id = records.disk_id(self._number(b"birth"))
-        """Random and positive. It tells a wiped disk from the old one."""
+        """Random and positive. It differs after the disk was wiped, so peers notice the loss."""
         self.start = records.next_start(self._number(b"start"))
-        """The number of this start. Replicas ignore the writes of a start with a lower number."""
+        """Rises with each start. Replicas ignore writes that an earlier start has proposed."""
         self._write_start(frames)
 
     @property
@@ -140,7 +139,7 @@ class DurableLog:
 
     @property
     def appended_index(self) -> int:
-        """Index of the last entry, less the undecided ones that `consensus.fast_path` stores."""
+        """Index of the last entry, not counting the fast path's votes that are stored after it."""
         return min(self.last_index, self.hard.votes.behind.index or self.last_index)
 
     @property
@@ -150,7 +149,7 @@ class DurableLog:
 
     @property
     def distrust(self) -> str:
-        """Why the tree must not be used; "" if it may."""
+        """Why the tree must not be used, such as damage; "" if it may."""
         return self._state.distrust
 
     @property
@@ -182,8 +181,8 @@ class DurableLog:
     ) -> bool:
         """Prepare the next write; return False if it must wait for the writes in flight.
 
-        A transaction may trim entries up to `trim_to`. It then stores `configuration`, which is the
-        tree's: a replica that loses its tree must still know the members.
+        A transaction may trim entries up to `trim_to`. It then also stores the tree's
+        `configuration`, because a replica that loses its tree must still know the members.
         """
         self.finish()
         has_backlog = trim_to is not None and trim_to - self.base.index > 2 * TRIM_MAX
@@ -222,7 +221,7 @@ class DurableLog:
     def finish(self) -> None:
         """Make the committed writes visible to readers."""
         if self._is_committed:
-            self._transaction = None  # only now: the next write builds on this state
+            self._transaction = None  # not earlier: it keeps the next write from starting
             self._reader.abort()
             self._reader = self._environment.read()
             self._ahead.follow(self._transaction_number)
@@ -323,7 +322,7 @@ class DurableLog:
         self._environment.close()
 
     def _write_start(self, frames: Sequence[Frame]) -> None:
-        """Take over the frames of the last run; store the start number and a new secret.
+        """Move the last run's frames into LMDB; store the start number and a new secret.
 
         Each frame carries the secret, so that a client's data cannot pass for a frame.
         """
@@ -341,7 +340,7 @@ class DurableLog:
                 else:  # it was in a damaged frame; an empty value reads as a damaged entry
                     transaction.put(_index(index), b"", db=self._entries)
         self._next_state.hard, self._next_state.last_index = hard, last
-        sync_folder(self._environment.path)  # before the flush mark vouches for a new file
+        sync_folder(self._environment.path)  # a new file must be durable before the flush mark
         sync_folder(self._environment.path.parent)
         self._complete(transaction)
 
@@ -363,7 +362,6 @@ class DurableLog:
         return True
 
     def _finish_all(self) -> None:
-        """Finish all writes; raise StorageFailed if one is left, because its commit has failed."""
         self.finish()
         self.note()
         if self.under_way:
@@ -496,7 +494,8 @@ class DurableLog:
             base=point,
             last_index=self._stored_last(point.index),
             tree=None if tree is None else tree.decode(),
-            distrust=(self._value(b"distrust") or b"").decode(errors="ignore"),  # it may be cut
+            # may end mid-character
+            distrust=(self._value(b"distrust") or b"").decode(errors="ignore"),
             configuration=self._value(b"configuration") or b"",
         )
 

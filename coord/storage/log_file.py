@@ -1,6 +1,8 @@
 """The log's LMDB file and its flush mark, read and patched without LMDB.
 
-This module reports facts, and `recovery` judges them. docs/storage.md explains both.
+The *flush mark* is a file that records the last flushed write. A *frame* is a small write that went
+to the write-ahead file instead of LMDB. LMDB's two *meta pages* point to its last two transactions.
+`recovery` decides what the findings mean: see docs/storage.md.
 """
 
 import mmap
@@ -53,7 +55,7 @@ def _failure(error: OSError, path: Path) -> StorageFailed:
 
 
 class FlushMark:
-    """Records the last transaction whose flush completed, and how many frames after it did.
+    """Records the last transaction whose flush completed, and the flushed frames after it.
 
     The mark is usually written without a flush. After a power cut it may lag, but it is never
     ahead.
@@ -138,7 +140,7 @@ class LogFile:
                 raise Broken(f"transaction {state.number} has no hard state")
 
     def secret(self) -> bytes:
-        """Return the secret of the frames that follow the newest state; b"" if it has none."""
+        """Return the random bytes that identify frames of the newest state; b"" if it has none."""
         return self._records(self.states()[1]).get(b"ahead", b"")
 
     def large_records(self, state: MetaPage) -> set[tuple[bytes, int]]:
@@ -182,7 +184,7 @@ class LogFile:
     def flush(self) -> None:
         """Flush the file. If that fails, drop its cached pages: the next start reads the disk.
 
-        Nothing is rolled back here, because what a start finds may have been acknowledged.
+        Nothing is rolled back here, because the newest transaction may have been acknowledged.
         """
         try:
             flush_data(self._descriptor)
@@ -198,7 +200,6 @@ class LogFile:
         return iter(()) if tree is None else pages.items(tree)
 
     def _records(self, state: MetaPage) -> dict[bytes, bytes]:
-        """Return the intact records of the database `state`."""
         stored = {item.key: self._stored(item) for item in self._items(state, b"state")}
         values = {key: verified(key, value) for key, value in stored.items()}
         return {key: value for key, value in values.items() if value is not None}

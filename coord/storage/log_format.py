@@ -22,7 +22,7 @@ ENTRY_BYTES: Final[int] = ENTRY.size
 POINT: Final = Struct(">qqQ")
 NUMBER: Final = Struct(">Q")
 _HARD: Final = Struct(">qqqqqqQQ")
-"""The hard state's four numbers, its `reach`, and the transaction's number."""
+"""Promised and current epoch, commit and configuration index, `reach`, transaction number."""
 _VOTES: Final = Struct(">qqQqq")
 """The state of the fast path, if there is any; it precedes the transaction's number."""
 HARD_BYTES_MAX: Final = _HARD.size + _VOTES.size
@@ -35,7 +35,7 @@ def number(value: bytes) -> int:
 
 def packed_hard(hard: HardState, transaction: int) -> bytes:
     """Return the hard state with the number of the transaction that writes it."""
-    packed = BytesWriter()  # as _HARD and _VOTES say, in a third of their time
+    packed = BytesWriter()  # the layout of _HARD and _VOTES, 3 times faster than `Struct`
     write_i64_be(packed, hard.promised)
     write_i64_be(packed, hard.current_epoch)
     write_i64_be(packed, hard.commit_index)
@@ -121,7 +121,7 @@ def next_start(number: int | None) -> int:
     """Return the number of this start, given that of the last one.
 
     Replicas ignore writes from an older start, so a folder that replaces a lost one must not begin
-    at 1. It begins with the time in seconds: no folder is opened once a second.
+    at 1. It begins at the time in seconds, which rises faster than a replica restarts.
     """
     first = min(max(1, int(time.time()) - EPOCH_S), FIRST_START_MAX)
     return first if number is None else number + 1

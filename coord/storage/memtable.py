@@ -1,7 +1,8 @@
 """The tree's part in memory: memtables with recent changes, and a cache of what was read.
 
-Znodes and rows share one key space here. A path begins with `/` (47), and a row's key with its
-table's number (0 to 7).
+A memtable collects changes until a checkpoint writes them to LMDB; meanwhile it is *frozen*, and a
+new one takes over. Znodes and the rows of other tables, such as sessions, share one key space here.
+A path begins with `/` (47), and a row's key with its table's number (0 to 7).
 """
 
 from bisect import bisect_left, insort
@@ -17,11 +18,11 @@ TABLE_PREFIXES: Final = tuple(bytes([table]) for table in Table)
 PIECE_KEYS_MAX: Final = 1000
 """The most keys in one piece of `SortedKeys`; an insert moves half of them on average."""
 UNNAMED_MAX: Final = 32_000
-"""Changed paths that the next listing may have to sort by parent, which takes 15 ms."""
+"""At most so many changed paths wait to be grouped by parent, which takes a listing 15 ms."""
 ITEM_BYTES: Final = 220
 """The memory of one record beside its key and bytes: two object headers and a dictionary slot."""
 _TRACE_BYTES: Final = 50
-"""What a forgotten znode still takes until the next checkpoint, beside its path."""
+"""The memory that `forget_node` leaves in use until the next checkpoint, beside the path."""
 
 
 class Missing(Enum):
@@ -43,7 +44,6 @@ class SortedKeys:
         self._pieces: list[list[bytes]] = []
         """No piece is empty."""
         self._lasts: list[bytes] = []
-        """The last key of each piece."""
 
     def add(self, key: bytes) -> None:
         """Insert a new key."""
@@ -76,7 +76,7 @@ class Memtable:
         """None marks a deletion."""
         self.size = 0
         """The approximate memory use, in bytes."""
-        # Znodes that LMDB or the frozen memtable may have. Any other can be forgotten.
+        # Znodes that LMDB or the frozen memtable may have. Only their deletion must be recorded.
         self._known_below: set[bytes] = set()
         # Changed paths that are not in `_names` yet; most memtables are never asked for names.
         self._unnamed: list[bytes] = []
@@ -96,7 +96,7 @@ class Memtable:
             self.size += ITEM_BYTES + len(path)
 
     def change_node(self, path: bytes, record: bytes | None) -> bool:
-        """Put or delete a znode; return whether it had changed before, and so is in no cache."""
+        """Put or delete a znode; return True if it had changed before, and so is in no cache."""
         old = self.records.get(path, MISSING)
         self.records[path] = record
         if record is not None:
@@ -154,7 +154,6 @@ class Memtable:
             self._name()
 
     def _name(self) -> None:
-        """Enter the paths of `_unnamed` into `_names`."""
         for path in self._unnamed:
             parent, _, name = path.rpartition(b"/")
             if name:  # the root is nobody's child

@@ -51,7 +51,8 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
     last = log.last_index
     try:
         bring_up_to_date(storage.tree, log, min(hard.commit_index, last))
-        # The stored commit index lags. But all that a single voter has stored is committed.
+        # The stored commit index lags. But if this replica is the only voter, all that it has
+        # stored is committed.
         if _votes_alone(storage, hard):
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
@@ -84,7 +85,6 @@ def _backup_of(tree: TreeStore) -> Iterator[Backup]:
 
 @contextmanager
 def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
-    """Open the only tree of a folder whose log is unusable; else raise DamagedLog."""
     folder = DataFolder(path, replica_of(path))
     nothing = f"{fault}. No tree is known to be valid without the log"
     try:

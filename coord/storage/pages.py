@@ -4,20 +4,20 @@ LMDB's pages have no checksums. One flipped bit can make it show an older state,
 crash. Values have coord's checksums; this module checks everything else. A closed file has these
 properties, and a changed byte outside a value breaks at least one:
 
-1. The newest meta page is well-formed, and its transaction number matches its slot.
-2. The state holds that number too, so an older state cannot pass for the newest (`log_file`).
+1. The newest of the two meta pages is well-formed. An even transaction has page 0, an odd one 1.
+2. A record of the log repeats that number, so an older state cannot pass for it (`log_file`).
 3. Each page has the right number and kind, and its items fill it without gaps.
-4. Keys ascend within the bounds set by the parent pages. Depths and counts match the records.
+4. Keys ascend within the bounds set by the parent pages. Depths and counts match `BTree`.
 5. Each page is either used once or free. So an old version of a page cannot be in use.
 
-The check takes about 2 µs an item. The log and small trees are checked at once. A
-million znodes take seconds, so a larger tree is scrubbed in slices while it is served (`Scrub`).
-Until the scrub is done:
+The check takes about 2 µs an item. The log and small trees are checked at once. A million znodes
+take seconds, so a larger tree is checked in short steps while it is served (`Scrub`). Until that
+scrub is done:
 
 6. A page is checked before it is used, and before a key is reported missing: by `look` for a key,
    and by `passing` for a range.
-7. No checkpoint begins, because LMDB would trust the free list and copy damaged pages. The tree is
-   not sent to peers either.
+7. Nothing is written to the file, because LMDB would trust the free list and copy damaged pages.
+   The tree is not sent to peers either.
 """
 
 import mmap
@@ -42,7 +42,7 @@ TREE: Final = Struct("<IHHQQQQQ")
 ENDS: Final = Struct("<QQ")  # last page, number of the transaction
 NODE_BYTES: Final = 8  # size or page (low, high), flags or page, size of the key: u16 each
 PAGE: Final = Struct("<Q")
-RUN: Final = Struct("<I")  # pages of an overflow run, where lower and upper stand else
+RUN: Final = Struct("<I")  # the pages of a large value; replaces lower and upper of HEAD
 
 MAGIC: Final = 0xBEEFC0DE
 VERSION: Final = 1
@@ -78,7 +78,7 @@ class MetaPage:
     free: BTree
     """Free pages by the transaction that freed them."""
     main: BTree
-    """The named databases."""
+    """The B-tree that lists the named databases."""
     last_page: int
     """The highest page number ever used."""
     number: int
@@ -137,7 +137,7 @@ class PageChecker:
         self._data = data
         self._state = state
         self._page_bytes = state.free.page_bytes
-        # LMDB maps all pages when it opens a file. A page beyond the end is in the free list.
+        # LMDB maps all pages when it opens a file. Only free pages may lie beyond the file's end.
         if state.last_page > len(data) // PAGE.size:
             raise Broken(f"it cannot have {state.last_page} pages")
         self._taken = bytearray(min(state.last_page, len(data) // self._page_bytes + 1) + 1)
@@ -223,7 +223,6 @@ class PageChecker:
     def _below(
         self, number: int, depth: int, low: bytes, high: bytes | None, integers: int
     ) -> Iterator[Item]:
-        """Yield the items below a page, whose keys must lie within the bounds."""
         if depth == 1:
             self._leaves += 1
             yield from self.leaf(number, low, high, integers)
@@ -260,7 +259,6 @@ class PageChecker:
             yield self._item(start, key, flags, size)
 
     def _item(self, start: int, key: bytes, flags: int, size: int) -> Item:
-        """Return a leaf's item, with its value located on overflow pages if it is there."""
         at = start + NODE_BYTES + len(key)
         if flags & ~(OVERFLOWS | HOLDS_TREE):
             raise Broken("an item is of no known kind")
@@ -318,7 +316,6 @@ class PageChecker:
         return found
 
     def _take(self, number: int) -> None:
-        """Mark a page as used or free; a second mark is an error."""
         if number >= len(self._taken):
             raise Broken("a page is in use that was never used")
         if self._taken[number]:
@@ -376,7 +373,7 @@ class Scrub:
     def passing(
         self, database: bytes, following: bytes | None, found: Iterator[Any]
     ) -> Iterator[Any]:
-        """Yield a cursor's keys or items, each after its leaf and all before it are checked.
+        """Yield a cursor's keys or items, each once all leaves up to its own are checked.
 
         `following` is what `look` returned for the cursor's start.
         """
@@ -385,7 +382,7 @@ class Scrub:
             while following is not None and key >= following:
                 following = self.look(database, following)
             yield item
-        self.look_at_all(database, following)  # LMDB finds no more keys, and may be wrong
+        self.look_at_all(database, following)  # damage may have hidden further keys from LMDB
 
     def look(self, database: bytes, key: bytes) -> bytes | None:
         """Check the leaf that holds a key, or would; return the next leaf's lowest key, or None."""
@@ -414,7 +411,8 @@ class Scrub:
             number, low = children[place], keys[place]
             if place + 1 < len(keys):
                 high = keys[place + 1]
-        is_known = self._leaves[number : number + 1] == b"\1"  # the number may be anything
+        # a damaged number may be out of range
+        is_known = self._leaves[number : number + 1] == b"\1"
         if not is_known:
             for item in self._asked.leaf(number, low, high):
                 self._asked.check_value(item)

@@ -1,8 +1,12 @@
-"""The start: every decision about what a stop, a power cut or a failing disk has left.
+"""Decides at a replica's start what a stop, a power cut or a failing disk has left usable.
 
-The functions stand in the order of the steps in docs/storage.md, which gives the reasons. An
-unreadable write is *damaged* if the flush mark or a later frame proves that it was flushed. It may
-have been acknowledged, so it is never dropped. Without such a proof it is *torn*, and is dropped.
+The log is written in two ways: as an LMDB transaction, or as a *frame*, a small record appended to
+the write-ahead file. The *flush mark* is a file that records the last flushed transaction, and how
+many frames after it were flushed.
+
+An unreadable write is *damaged* if the mark or a later frame proves that it was flushed. It may
+have been acknowledged, so it is never dropped. Any other unreadable write is *torn*, and is
+dropped. The step numbers are those of docs/storage.md; step 1 locks the folder.
 """
 
 import shlex
@@ -31,9 +35,9 @@ from coord.storage.tree import TreeStore
 from coord.storage.write_ahead import AHEAD, Cycle, Frame
 
 MAP_BYTES: Final = 1 << 38
-"""Reserved address space; the log is trimmed long before it is used up."""
+"""Reserved address space, far more than the log grows to."""
 _ALL_FLUSHED: Final = (1 << 64) - 1
-"""Stands in for a missing mark. The first release wrote none, and left no torn transaction."""
+"""Replaces a missing flush mark. The first release wrote none, and never tore a transaction."""
 
 
 def way_out(path: Path) -> str:
@@ -45,7 +49,7 @@ def way_out(path: Path) -> str:
 
 
 def refuse_lost_log(folder: DataFolder) -> None:
-    """Step 2. Refuse a tree without a log: step 5 would remove it, as a new log names no tree."""
+    """Step 2. Refuse a tree without a log: the start would take it for a leftover and delete it."""
     if folder.trees() and _is_empty(file := folder.log_path / DATA):
         raise LostLog(
             f"The data folder {folder.path} holds a tree, but its log ({file}) is gone: bring that"
@@ -98,13 +102,14 @@ def open_log(path: Path) -> DurableLog:
 def _choose_transaction(file: LogFile, flushed: int) -> int:
     """Step 3. Make the valid transaction LMDB's newest, durably; return its number, 0 for none.
 
-    Transactions up to `flushed` are proved flushed.
+    The transactions up to number `flushed` are known to be flushed. LMDB's two meta pages point to
+    the last two transactions, and LMDB opens the one with the higher number.
     """
     older, newest = file.states()
     if newest.number == 0:
         return 0
 
-    # The page that looks older may point to the next transaction, under a damaged or stale number.
+    # The meta page with the lower number may really be the newer one, if that number is wrong.
     following = attrs.evolve(older, number=newest.number + 1)
     if _is_valid(file, following, newest, flushed):
         file.renumber(following.number)
@@ -141,17 +146,21 @@ def _is_valid(file: LogFile, state: MetaPage, before: MetaPage, flushed: int) ->
 
 
 def _is_torn(file: LogFile, state: MetaPage, before: MetaPage) -> bool:
-    """Tell whether a power cut has left stale pages, which look valid, in a transaction."""
+    """Tell whether a power cut has left old but well-formed pages in the transaction `state`."""
     intact, end = file.extent(state)
     try:
         large_before = file.large_records(before)
     except (Broken, struct.error):
-        return intact != end  # a later write has reused `before`, so `state` was flushed
+        # `before` is unreadable: the transaction after `state` has reused its pages. That one began
+        # only after `state` was flushed.
+        return intact != end
     if file.large_records(state) - large_before:
-        return True  # unverifiable; and unacknowledged, as that waits for the flush mark
+        # A new large record has pages of its own, so a stale one would go unnoticed. Dropping it is
+        # safe: such a write is acknowledged only after the flush mark covers it.
+        return True
     if intact == end:
         return False
-    # Entries that the previous transaction lacked too are old damage, which peers will repair.
+    # If the previous transaction lacked these entries too, the damage is old: peers will repair it.
     intact_before, end_before = file.extent(before)
     return intact_before == end_before or intact < intact_before
 
@@ -181,7 +190,7 @@ def open_tree(
 ) -> TreeStore:
     """Step 5. Open or create the tree that the log names; raises DamagedTree or DamagedLog.
 
-    `may_fetch` says that peers can send a tree. An empty one then stands in for a damaged one.
+    With `may_fetch`, an empty tree replaces a damaged one until a peer sends a snapshot.
     """
     try:
         tree = _named_tree(folder, log, cache_bytes)
@@ -214,7 +223,7 @@ def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeSt
 
 
 def _check_fit(log: DurableLog, tree: TreeStore) -> None:
-    """Check that the tree's last entry is the log's base or one of its entries."""
+    """Check that the tree's last applied entry is in the log, or just before the log's first."""
     point = tree.point
     if not log.base.index <= point.index <= log.last_index:
         fault = DamagedTree if point.index < log.base.index else DamagedLog
@@ -227,7 +236,7 @@ def _check_fit(log: DurableLog, tree: TreeStore) -> None:
         try:
             known = position_after(log.read(point.index, point.index, 0)[0])
         except DamagedEntry:
-            return  # step 6 drops the entry, which says nothing against the tree
+            return  # the tree may still be right; step 6 drops the damaged entry
     if known != point:
         raise DamagedLog(f"the tree and the log differ at entry {point.index}")
 
@@ -237,8 +246,8 @@ def check_entries(
 ) -> tuple[int | None, list[str]]:
     """Step 6. Return the first entry that peers must send, if any, and the start's warnings.
 
-    Without `may_fetch`, such an entry raises DamagedEntry. `reads_all` includes the entries that
-    the tree has applied.
+    Without `may_fetch`, such an entry raises DamagedEntry. `reads_all` also checks the entries that
+    the tree has already applied.
     """
     point = tree.point
     warnings: list[str] = []
@@ -254,9 +263,10 @@ def check_entries(
                 f" anew after entry {point.index}"
             )
     damaged = log.find_damage(point)
-    end = log.hard.votes.behind.index or log.hard.reach.index  # the log is whole without its votes
+    # Where the log should end. Fast-path votes are stored after that, but are not part of the log.
+    end = log.hard.votes.behind.index or log.hard.reach.index
     if damaged is None and max(end, log.hard.commit_index) > log.last_index:
-        damaged = log.last_index + 1  # a restart has interrupted the repair
+        damaged = log.last_index + 1  # the replica stopped before peers had resent all entries
     if damaged is not None:
         if not may_fetch:
             raise DamagedEntry(damaged)

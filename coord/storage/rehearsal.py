@@ -1,7 +1,7 @@
 """Rehearses a restore: into a scratch folder, which is then opened as a replica would.
 
 An empty file `SECONDS.rehearsed` in an archive records the last successful rehearsal. `coord backup
---follow` reports that time to the ensemble, whose metrics feed the alert.
+--follow` reports that time to the ensemble, whose metrics let an alert fire when rehearsals stop.
 """
 
 import os

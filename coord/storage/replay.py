@@ -1,4 +1,8 @@
-"""Restores one moment from an archive: a backup, plus the entries up to that moment."""
+"""Restores one moment from an archive: a backup, plus the log entries up to that moment.
+
+An entry has the time of its leader's clock. If a wrong clock makes the wanted time ambiguous, the
+restore is refused, and the user must name a zxid.
+"""
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -24,7 +28,7 @@ FLUSHED_BYTES: Final = 64 << 20
 CLOCKS_APART_MS: Final = 10_000
 """Entry times go back by less than this when the leader changes. More means a wrong clock."""
 NEAR_MS: Final = 3_600_000
-"""If times go back to within this of the wanted time, they may have passed it twice."""
+"""If entry times go back to within an hour of the wanted time, that time may occur twice."""
 WRONG_CLOCK: Final = (
     "a clock of the ensemble was wrong around that time: name the last write that is wanted with"
     " --zxid"
@@ -94,7 +98,6 @@ class Replay:
         # Another ensemble's entries do not follow this one's.
         is_same = following is not None and following.summary.ensemble == ensemble
         self._next = following if is_same else None
-        """The next backup of the same ensemble."""
         self.summary = self._backup.summary
         """The chosen backup's summary; after `bring_forward`, that of the reached state."""
         before = [backup for backup in backups if backup.number < number]
@@ -174,8 +177,8 @@ class Replay:
     ) -> None:
         """Raise ArchiveError if a wrong clock makes the wanted time ambiguous.
 
-        `latest_ms` is the latest time so far. The first of the `later` entries has ended the
-        replay; if times go back after it, the leader's clock was ahead, perhaps for hours.
+        `latest_ms` is the latest time so far. The first of the `later` entries is past the wanted
+        time. If times go back after that entry, the leader's clock was ahead, perhaps for hours.
         """
         end = self._next.position.index if self._next else sys.maxsize
         near = takewhile(lambda entry: entry.index <= end, later)
@@ -228,7 +231,7 @@ def restore_moment(
 
 
 def _go_back(times: Sequence[int], near_ms: int) -> bool:
-    """Tell whether a time falls below the first, well below the latest, but not below `near_ms`."""
+    """Tell whether the clock was set back: to before `times[0]`, but not before `near_ms`."""
     latest_ms = 0
     for time_ms in times:
         latest_ms = max(latest_ms, time_ms)
@@ -240,7 +243,7 @@ def _go_back(times: Sequence[int], near_ms: int) -> bool:
 def _last_zxid(files: ArchiveFiles, backup: KeptBackup) -> int:
     """Return the last zxid that replay from a backup can reach, or slightly more.
 
-    A write that its origin sent twice is applied once, but is counted twice here.
+    A write that a replica sent twice is applied once, but is counted twice here.
     """
     zxid = backup.summary.zxid
     for entry in Trail(files, backup):

@@ -36,7 +36,6 @@ def scratch_folder(kind: str, place: Path) -> Iterator[Path]:
 
 
 def _remove(left: Path) -> None:
-    """Remove an abandoned folder; raise OSError if it is in use."""
     if left.lstat().st_uid != unix.geteuid():
         return
     with (left / left.name).open("r+") as lock:

@@ -7,10 +7,10 @@
     END    the number of nodes and of rows, u64 each
 
 Chunks are numbered from 0. A transfer holds the read transaction of one checkpoint. Meanwhile LMDB
-cannot reuse pages, so the tree's file grows by some pages with each change. The log grows too,
-because the receiver needs the entries after the snapshot. Neither file ever shrinks, and a full
-disk refuses writes (`replica.disk_reserve`). So a transfer ends when free space runs low, or when
-it stalls. Its total duration is not limited: a large tree must arrive too.
+cannot reuse pages, so the tree's file grows by some pages with each change. The log cannot be
+trimmed either, because the receiver needs the entries after the snapshot. Neither file ever
+shrinks, and a full disk refuses writes (`replica.disk_reserve`). So a transfer ends when free space
+runs low, or when it stalls. Its total duration is not limited: a large tree must arrive too.
 """
 
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -31,7 +31,6 @@ from coord.storage.tree import MAP_BYTES, TreeStore
 from coord.storage.tree_file import Checkpoint, TreeFile, TreeView, record_in
 
 FORMAT: Final = 1
-"""The version of the chunks; any other is refused."""
 CHUNK_BYTES: Final = 128 << 10
 """A chunk ends with the record that reaches this size: about 0.5 ms to encode or store."""
 IDLE_SECONDS_MAX: Final = 300.0
@@ -39,9 +38,10 @@ IDLE_SECONDS_MAX: Final = 300.0
 UNSYNCED_BYTES_MAX: Final = 64 << 20
 """The receiver flushes after so many bytes, or its last flush could look like a hanging disk."""
 ROOM_SHARE: Final = 10
-"""A transfer leaves a tenth of the space that was free at its start."""
+"""A transfer ends when less than a tenth is left of the space that was free at its start."""
 ROOM_BYTES: Final = 1 << 30
-"""It also leaves this much, or half of that space: twice the reserve that writes need."""
+"""It also ends below this much free space, or half the initial space if that is less. That is twice
+the reserve that writes need."""
 
 
 class _Kind(IntEnum):
@@ -94,14 +94,13 @@ class SnapshotReader:
         self._counts = [0, 0]
         self._is_closed = False
         self.is_over = False
-        """Whether the last chunk was produced."""
         self._chunks = self._all_chunks()
 
     @classmethod
     def begin(
         cls, tree: TreeStore, *, clock: Callable[[], float] = monotonic
     ) -> "SnapshotReader | None":
-        """Export the tree's last checkpoint; None while the tree cannot be shared yet."""
+        """Export the last checkpoint; None while the tree is still checked or recovered."""
         shared = tree.share()
         return None if shared is None else cls(*shared, clock, {})
 
@@ -168,7 +167,6 @@ class SnapshotReader:
 
 
 def _free_bytes(tree: Environment) -> int:
-    """Return the free space of the tree's or the log's volume, whichever has less."""
     return min(free_bytes(tree.path), free_bytes(tree.path.with_name(LOG)))
 
 
@@ -238,7 +236,7 @@ class SnapshotWriter(ChunkReader):
         """Create the folder, which must not exist."""
         super().__init__()
         path.mkdir(FOLDER_MODE)
-        # Nothing needs to be durable before `finish`: the log does not name this tree yet.
+        # Nothing needs to be durable before `finish`: a start deletes an unfinished tree.
         self._environment = Environment(
             path, map_bytes=MAP_BYTES, locked=False, durable=False, damage=DamagedTree
         )
@@ -291,7 +289,6 @@ class SnapshotWriter(ChunkReader):
 
 
 def _records_in(body: bytes) -> Records:
-    """Decode the records of a chunk, and verify the checksum of each."""
     records = []
     at = 0
     while at < len(body):

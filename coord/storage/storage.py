@@ -2,11 +2,12 @@
 
 Rules
 
-1. The log names the valid tree. A start removes any other: it is unfinished or was replaced.
-2. `log.base.index <= tree.point.index <= log.last_index`, and both have the same chain there.
+1. The log records which tree is valid. A start removes any other: it is unfinished or was replaced.
+2. `log.base.index <= tree.point.index <= log.last_index`, and the tree's last applied entry has the
+   same chain checksum in the tree and in the log.
 3. Everything in the tree is committed, even if the stored commit index is lower.
-4. A tree that is damaged or wrong is never used again: the log records that until it names another.
-   An empty, unnamed tree stands in meanwhile, and the log keeps the configuration.
+4. A tree that is damaged, or differs from the other replicas', is marked in the log and never used
+   again. An empty tree stands in until a snapshot arrives, and the log keeps the configuration.
 """
 
 from contextlib import ExitStack
@@ -77,11 +78,11 @@ class Storage:
         return cls(folder, log, tree, cache_bytes, damaged_index, warnings)
 
     def applied_index(self) -> int:
-        """Return the tree's last applied index; the log's base if the tree is lacking."""
+        """Return the tree's last applied index; with `lacks_tree`, the one before the log."""
         return self.log.base.index if self.lacks_tree else self.tree.point.index
 
     def configuration(self) -> bytes:
-        """Return the encoded configuration at that index; b"" if only an entry has it."""
+        """Return the encoded configuration at `applied_index`; b"" if none was applied yet."""
         return self.log.configuration if self.lacks_tree else self.tree.configuration
 
     @property
@@ -96,7 +97,7 @@ class Storage:
         return attrs.evolve(hard, commit_index=commit_index)
 
     def write_ahead(self) -> None:
-        """Begin to use the write-ahead file, which locks the first release out of this folder.
+        """Begin to use the write-ahead file, after which the first release refuses this folder.
 
         Blocks on the disk; may run in any thread.
         """
@@ -118,13 +119,13 @@ class Storage:
         self.folder.remove_tree(name)
 
     def install(self) -> None:
-        """Switch to the tree that the log names now, and remove the old one.
+        """Switch to the tree that the log now records as valid, and remove the old one.
 
         No checkpoint may be in progress. Transfers of the old tree end with TransferExpired.
         """
         self.log.finish()  # else the log may still show the old name
         self.tree.close()
-        # A newer tree may have arrived meanwhile, which the log is about to name.
+        # A newer snapshot may have arrived meanwhile, and is about to become the valid tree.
         self.folder.remove_trees(self.log.tree, but_newer=True)
         self.tree = recovery.open_tree(self.folder, self.log, self._cache_bytes)
         self.lacks_tree = False

@@ -1,16 +1,18 @@
 """The tree of one replica: znodes and rows, in LMDB up to the last checkpoint and then in memory.
 
-A read tries the cache, the active memtable, the frozen memtable (whose checkpoint is being
-written), and then LMDB. The cache holds only unchanged records.
+Rows hold sessions and other tables. Changes collect in the active *memtable*. A *checkpoint*
+freezes that memtable and writes it to LMDB, while a new one takes over. A read tries the cache, the
+active memtable, the frozen one, and then LMDB. The cache holds only unchanged records.
 
 Rules
 
-1. LMDB holds the state after one log entry (`checkpoint.py`). The driver freezes only entries that
-   are committed and durable in this replica's log, so the tree is never ahead of the log.
+1. LMDB holds the state after one log entry (`checkpoint.py`). The caller freezes only changes of
+   entries that are committed and durable in this replica's log, so the tree is never ahead of the
+   log.
 2. `finish` renews the read transaction and drops the frozen memtable in one step, so no reader
    misses a change.
-3. Values leave LMDB as copies; nothing points into the map after a call.
-4. Memory does not grow with the tree. The cache limits itself. The driver limits the memtables: it
+3. Values leave LMDB as copies; nothing points into its memory map after a call.
+4. Memory does not grow with the tree. The cache limits itself. The caller limits the memtables: it
    freezes at one size, and holds writes back at a larger one.
 5. No page is used before it is checked (`pages`).
 """
@@ -55,7 +57,7 @@ MAP_BYTES: Final = 1 << 40
 CHECKED_BYTES_MAX: Final = 4 << 20
 """A file up to this size is checked in full at the start: 0.1 s."""
 CACHE_BYTES: Final = 16 << 20
-_STEP_BYTES: Final = 16 << 10  # a longer path counts as several steps of a walk
+_STEP_BYTES: Final = 16 << 10  # `subtree` yields an extra empty step for so many bytes of a path
 _CHECKSUM_SPACE: Final = 4  # the bytes before the key in the row PATH_KEY
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
 _Rows = Iterator[tuple[bytes, bytes | None]]
@@ -162,7 +164,7 @@ class TreeStore(Store):
         return record
 
     def lacks(self, path: bytes, parent: bytes, name: bytes) -> bool:
-        """Tell whether a znode is absent. A name above all names in LMDB needs no lookup there."""
+        """Tell whether a znode is absent. A name that sorts after all siblings skips LMDB."""
         if not self._bounds.excludes(parent, name):
             return self.get(path) is None
         record = self._active.records.get(path, MISSING)
@@ -198,11 +200,11 @@ class TreeStore(Store):
         return self._view.listing(self._view.names(path, dict(self._names_changed(path))))
 
     def subtree(self, path: bytes) -> Generator[bytes | None, None, None]:
-        """Yield the records at and below a path, as of the first step; None for an empty step."""
+        """Yield the records at and below a path, as of the first step; None is a pause."""
         top, below = self.get(path), path + b"/"
         newer, older = dict(self._active.records), self._frozen_records
         view = self._view.hold()
-        # A znode in LMDB that has not changed since has all its ancestors there.
+        # A znode in LMDB has all its ancestors there, so this walk finds each unchanged znode.
         levels = [view.children(path)]
         try:
             yield top
@@ -292,7 +294,7 @@ class TreeStore(Store):
         return self._begin_writer(Checkpoint(point, configuration), has_journal=False)
 
     def unfinished(self) -> CheckpointWriter | None:
-        """Return the checkpoint that the last process left unfinished; it precedes `freeze`."""
+        """Return the checkpoint that the last process left unfinished. Run it before `freeze`."""
         return self._flush
 
     def finish(self, writer: CheckpointWriter) -> None:
@@ -308,7 +310,7 @@ class TreeStore(Store):
         self._flush = None
 
     def share(self) -> tuple[TreeView, Checkpoint] | None:
-        """Return a view of the last checkpoint; None during a scrub or an unfinished merge."""
+        """Return a view of the last checkpoint; None until `scrub` and `unfinished` are done."""
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
         if is_partly_merged or self.file.scrub is not None:
             return None
@@ -322,7 +324,6 @@ class TreeStore(Store):
             self.file.scrub.close()
 
     def _read_state(self) -> None:
-        """Read the last checkpoint's position, and its journal if that is not merged yet."""
         if self.file.scrub is not None:
             self.file.scrub.look_at_all(b"state")
             self.file.scrub.look_at_all(b"journal")
@@ -344,14 +345,12 @@ class TreeStore(Store):
         return self._flush
 
     def _key_paths(self, row: bytes) -> None:
-        """Take the secret for hashing paths from its row."""
         secret = row[_CHECKSUM_SPACE:]
         assert self._path_key in (None, secret), "the path key never changes"
         self._path_key = secret
         self.file.keys = PathKeys(secret)
 
     def _read_node(self, path: bytes) -> bytes | None:
-        """Read and cache a znode that is in no memtable."""
         record = self._cache.promoted(path)
         if record is not MISSING:
             return record
@@ -401,7 +400,6 @@ class TreeStore(Store):
 
 
 def _overlaid(older: _Rows, newer: _Rows) -> _Rows:
-    """Merge rows one by one; where both have a key, the newer value counts."""
     new = next(newer, None)
     for old in older:
         while new is not None and new[0] < old[0]:

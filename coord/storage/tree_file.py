@@ -6,9 +6,11 @@
     journal   number of a piece: see `checkpoint`                            -> piece
     state     `point`; and `journal`, the number of pieces, while a journal is being merged
 
-Every value has a checksum. LMDB's keys have at most 511 bytes, so names over 494 bytes use the
-second form. The children of a znode are one key range. The root has the empty path as its parent
-and the empty name; its children have the same parent path.
+These are the file's four databases. `point` is the last entry that the file contains. The journal
+holds a large checkpoint's changes until they are merged into `nodes` and `rows`. Every value has a
+checksum. LMDB's keys have at most 511 bytes, so names over 494 bytes use the second form. The
+children of a znode are one key range. The root and its children have the empty path as their
+parent, and the root has the empty name.
 
 The hashes are keyed, so a client cannot choose paths that collide.
 """
@@ -94,7 +96,6 @@ def record_in(key: bytes, value: bytes) -> bytes:
 
 
 def _name_in(value: bytes) -> bytes:
-    """Return the name of a znode whose key has only the hash of it."""
     return value[_LENGTH.size : _LENGTH.size + _LENGTH.unpack_from(value)[0]]
 
 
@@ -185,7 +186,7 @@ class TreeView:
         key: bytes
         for key in self._scan(b"nodes", plain, values=False):
             name = key[_NAME_AT:]
-            if name not in changed and name:  # the root stands among its own children
+            if name not in changed and name:  # the root's own key lies in its children's range
                 yield name
         for key, stored in self._scan(b"nodes", hashed):
             name = _name_in(_verified_child(path, key, stored))
@@ -221,7 +222,6 @@ class TreeView:
     def _scan(
         self, name: bytes, prefix: bytes, least: bytes = b"", *, values: bool = True
     ) -> Iterator[Any]:
-        """Yield a database's items with this prefix, or only their keys."""
         scrub, start = self.file.scrub, max(prefix, least)
         following = None if scrub is None else scrub.look(name, start)
         try:
@@ -238,8 +238,8 @@ class TreeView:
 
 
 _BYTES_MAX: Final = 1 << 20
-"""Limits the parents that are tracked until the next checkpoint: about 4,000 with short paths.
-Their bounds are not counted; each is as long as a name."""
+"""Limits the memory of `NameBounds`: about 4,000 parents with short paths. The name that is cached
+for each is not counted."""
 
 
 class NameBounds:
@@ -254,7 +254,7 @@ class NameBounds:
         self._database = database
         # By parent: no unhashed child has this name or a greater one.
         self._names: dict[bytes, bytes] = {}
-        # Parents with one failed lookup, whose bound is not known yet.
+        # Parents with one failed lookup, whose greatest name is not fetched yet.
         self._missed: set[bytes] = set()
         self._bytes = 0
 
@@ -264,7 +264,7 @@ class NameBounds:
         return end is not None and name >= end and len(name) <= NAME_MAX
 
     def note_miss(self, parent: bytes, keys: PathKeys) -> None:
-        """Count a failed lookup of a child. The second one for a parent fetches its bound."""
+        """Count a failed lookup of a child. A parent's second one fetches its greatest name."""
         if parent in self._missed:
             self._missed.remove(parent)
             self._names[parent] = self._find(parent, keys)

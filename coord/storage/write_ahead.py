@@ -1,16 +1,22 @@
-"""The write-ahead file: the log's newest small writes, one frame each. See docs/storage.md.
+"""The write-ahead file, which holds the log's newest small writes until LMDB takes them over.
+
+A small LMDB transaction changes seven scattered pages. So a small write is appended here instead,
+as one checksummed record: a *frame*. See docs/storage.md.
 
 Rules
 
-1. A frame names the transaction that it follows, and has a sequence number from 0. The frame is
-   valid until the next transaction, which takes over its entries.
+1. A frame names the LMDB transaction that it follows, and has a sequence number from 0. The frame
+   is valid until the next transaction, which takes over its entries.
 2. A frame starts on a new page. It is in flight until it and all frames before it are flushed. Each
-   frame records how many were in flight, which proves the flush of the earlier ones.
+   frame records how many were in flight when it was written, so a start knows that all earlier
+   frames were flushed.
 3. Frames and a transaction are never in flight together, and the file is reused only after the
-   transaction's flush. So the first frame proves that flush.
-4. Each frame carries a secret that is drawn at each start, so clients cannot forge one.
-5. A frame whose flush fails is erased. The kernel reports a lost page once to each descriptor, so
-   each concurrent flush has its own descriptor.
+   transaction's flush. So an intact first frame shows that its transaction was flushed.
+4. Each frame carries a secret that is drawn at each start, so a client's data cannot pass for a
+   frame.
+5. A frame whose flush fails is erased. The kernel reports a failed write only once to each
+   descriptor, so concurrent flushes use separate descriptors: else one could hide the error from
+   another.
 """
 
 import errno
@@ -39,7 +45,6 @@ FRAME_BYTES_MAX: Final = 64 << 10
 ENTRIES_MAX: Final = 1000
 """One transaction takes over all entries of the file: 3 ms for this many."""
 UNDER_WAY_MAX: Final = 4
-"""How many frames may be in flight."""
 _SEQUENCE_BITS: Final = 16
 """The sequence number has so many low bits; above them is the number of frames in flight."""
 PAGE_BYTES: Final = 4096
@@ -51,7 +56,6 @@ index of the first entry, length of the hard state. The hard state and the entri
 _HEAD_BYTES: Final[int] = _HEAD.size
 _CHECKSUM_BYTES: Final = 4
 _LENGTH_BYTES: Final = 4
-"""Each entry starts with its length."""
 _BLANK: Final = bytes(PAGE_BYTES)
 
 
@@ -79,7 +83,7 @@ def encode_frame(
     """Return a frame, padded to whole pages."""
     packed = records.packed_hard(hard, cycle.number)
     size = _HEAD_BYTES + len(packed) + _bytes_of(entries)
-    head = BytesWriter()  # as _HEAD says
+    head = BytesWriter()  # the layout of _HEAD
     write_i32_be(head, size)
     head.write(cycle.secret)
     write_i64_be(head, cycle.number)
@@ -168,19 +172,17 @@ class WriteAhead:
         """The cycle's transaction must be flushed."""
         self.cycle = cycle
         self.count = 0
-        """How many frames of the cycle are finished."""
+        """How many frames of the cycle are flushed and no longer in flight."""
         self.entries: list[LogEntry] = []
-        """Their entries, which LMDB does not have yet."""
+        """The entries of those frames, which LMDB does not have yet."""
         self._folder = folder
         self._descriptors: list[int] = []
         """The descriptors that no flush is using."""
         self._end = 0
-        """The offset of the next frame."""
         self._staged_entries = 0
         """The number of entries in all frames, including those in flight."""
         self._under_way: deque[_WrittenFrame] = deque()
         self._unflushed: deque[_WrittenFrame] = deque()
-        """The frames whose flush has not begun."""
 
     def open(self) -> None:
         """Open the file, and allocate it if it is new; blocks on the disk."""
@@ -219,7 +221,8 @@ class WriteAhead:
 
     def flush(self) -> None:
         """Flush the oldest frame that no other call has taken; blocks on the disk."""
-        descriptor = self._descriptors.pop()  # first: it may hold the error of an earlier frame
+        # Take the descriptor before the frame: it may hold the error of an earlier frame.
+        descriptor = self._descriptors.pop()
         frame = self._unflushed.popleft()
         try:
             flush_data(descriptor)
@@ -257,7 +260,6 @@ def _write(descriptor: int, data: bytes, at: int) -> None:
 
 
 def _opened(folder: Path) -> list[int]:
-    """Return one descriptor for each frame that may be in flight."""
     file = folder / AHEAD
     descriptors: list[int] = []
     try:
@@ -273,7 +275,6 @@ def _opened(folder: Path) -> list[int]:
 
 
 def _fill(descriptor: int, folder: Path) -> None:
-    """Allocate the file durably; remove it if that fails."""
     try:
         os.truncate(descriptor, 0)
         _write(descriptor, bytes(FILE_BYTES), 0)

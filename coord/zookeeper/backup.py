@@ -47,14 +47,13 @@ def converted(
 
 
 def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> None:
-    """Put ZooKeeper's state into an empty tree, as the first entry of a log."""
     settings = Settings(FORMAT_LEVEL, b"", token_bytes(16), None, ttl_nodes=znodes.has_ttl)
     settings = settings.with_digest_algorithms(algorithms)
     configuration = Configuration(0, jute.encode(settings), "majority", ()).encode()
     tree, point = DataTree(store), LogPosition(1, 0, 0)
     tree.zxid, tree.time_ms = max(znodes.zxid, znodes.newest_zxid), znodes.time_ms
     genesis.begin(tree, settings)
-    # ZooKeeper's version describes the old servers, and 3.4 has none.
+    # ZooKeeper's /zookeeper/config lists the old servers, and 3.4 lacks that znode.
     znodes.put_empty(CONFIG_PATH)
     for path, znode in znodes.znodes():
         if path != CONFIG_PATH:

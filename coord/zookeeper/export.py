@@ -65,7 +65,6 @@ def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[
 
 
 def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:
-    """Yield all znodes except ephemeral ones, parents first."""
     waiting = [iter([ROOT])]
     while waiting:
         if (path := next(waiting[-1], None)) is None:
@@ -80,14 +79,12 @@ def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _children(store: TreeStore, path: bytes) -> Iterator[bytes]:
-    """Yield the paths of a znode's children, of which there may be millions."""
     with closing(store.listing(path)) as listing:
         while names := listing.take(_TOLD_EVERY):
             yield from (child_of(path, name) for name in names)
 
 
 def _stored(path: bytes, stored: bytes, acls: dict[bytes, int]) -> bytes:
-    """Encode a znode as ZooKeeper stores it."""
     if path == CONFIG_PATH:
         return _buffer(b"") + STORED_STAT.pack(acls[READ_ACL], 0, 0, 0, 0, 0, 0, -1, 0, 0)
     stat, kind = znode.stat_of(stored), stored[KIND_AT]

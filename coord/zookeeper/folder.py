@@ -1,7 +1,8 @@
 """Reads the newest state in ZooKeeper's folders: a snapshot, and the transactions after it.
 
-Both are in the subfolder `version-2` of `dataDir`, or the logs in that of `dataLogDir`. The folders
-may be copied while ZooKeeper serves, if the logs are copied last: files only grow or appear.
+Snapshots are in `dataDir/version-2`. The logs are there too, or in `dataLogDir/version-2`. The
+folders may be copied while ZooKeeper serves, if the logs are copied last: files only grow or
+appear.
 """
 
 import re
@@ -97,13 +98,11 @@ def follow_logs(tree: ZnodeTree, folder: Path, advance: Advance) -> None:
 
 
 def _is_next(before: int, zxid: int) -> bool:
-    """Whether `zxid` can directly follow `before` in a log."""
     epoch, count = zxid >> _EPOCH_BITS, zxid & (1 << _EPOCH_BITS) - 1
     return zxid == before + 1 or (epoch > before >> _EPOCH_BITS and count == 1)
 
 
 def _numbered(folder: Path, match: Callable[[str], re.Match[str] | None]) -> list[tuple[int, Path]]:
-    """Return the files of a kind with their zxids, ascending."""
     inner = folder / VERSION
     files = (inner if inner.is_dir() else folder).iterdir()
     return sorted((int(found[1], 16), path) for path in files if (found := match(path.name)))

@@ -68,7 +68,6 @@ def _copy(made: bytearray, block: bytes, tag: int, at: int) -> int:
 
 
 def _varint(block: bytes) -> tuple[int, int]:
-    """Return the leading varint, and where it ends."""
     number = 0
     for at, byte in enumerate(block[:5]):
         number |= (byte & 0x7F) << 7 * at

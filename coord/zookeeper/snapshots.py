@@ -38,7 +38,7 @@ _LENGTH_MAX: Final = 256 << 20
 """Far above any real path or data: `jute.maxbuffer` is 1 MiB, rarely a few dozen."""
 _TOLD_EVERY: Final = 10_000
 _OPEN: Final = -1
-"""The number of the open ACL."""
+"""The number by which a snapshot names the ACL world:anyone."""
 Advance = Callable[[int, int], None]
 """Takes the progress: how much is done, and the total."""
 
@@ -124,7 +124,6 @@ def _blocks_in(file: BinaryIO, suffix: str) -> Iterator[bytes]:
 
 
 def _read_beginning(tree: ZnodeTree, stream: _SnapshotStream) -> None:
-    """Read the sessions and the ACLs."""
     stream.take(_HEAD_SIZE - len(MAGIC))
     for _ in range(stream.number()):
         tree.open_session(*_SESSION.unpack(stream.take(_SESSION.size)))
@@ -139,7 +138,7 @@ def _read_znodes(tree: ZnodeTree, stream: _SnapshotStream, tell: Callable[[], No
         data = stream.buffer()
         number, *stat = STORED_STAT.unpack(stream.take(STORED_STAT.size))
         if number != known_number:
-            # A snapshot taken during writes may lack an ACL. The log restores it.
+            # A snapshot taken during writes may lack an ACL. Replaying the log restores it.
             known_number, acl = number, tree.numbered_acl(number) or SEALED_ACL
         if path and (parent := path.rpartition(b"/")[0]) != known_parent:
             if not path.startswith(b"/") or not tree.has(parent):

@@ -171,7 +171,6 @@ def _next(file: BinaryIO, path: Path) -> bytes:
 
 
 def _holds_more(file: BinaryIO) -> bool:
-    """Whether anything but zeros follows."""
     while block := file.read(1 << 20):
         if block.strip(b"\0"):
             return True

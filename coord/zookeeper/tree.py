@@ -6,8 +6,8 @@ in a temporary SQLite file, so they take no memory beyond its cache.
 
 1. Replay is idempotent, whatever the snapshot already holds: a transaction carries its versions,
    and a parent's counters only rise.
-2. A znode had no children when it was created or deleted. Children in the snapshot come from later
-   transactions, which will create them again.
+2. Replaying a create or a delete removes the znode's descendants, since it had none then. Those in
+   the snapshot come from later transactions, which will create them again.
 3. A change of a missing znode is skipped: a later transaction has deleted the znode.
 
 Source: processTxn, createNode and deleteNode in server/DataTree.java; server/EphemeralType.java.
@@ -63,7 +63,7 @@ _SCHEMA: Final = f"""
     CREATE TABLE acls (number INTEGER PRIMARY KEY, acl);
     BEGIN;
 """
-"""The cache has 16 MiB. The root has an empty parent and name, so the index has parents first."""
+"""The cache has 16 MiB. The root's parent and name are empty, so parents sort before children."""
 _AT: Final = "WHERE parent = ? AND name = ?"
 _PUT: Final = "REPLACE INTO znodes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 _fields_of: Final = attrgetter(*_FIELDS.split(", "))
@@ -85,7 +85,7 @@ class StoredZnode:
     """How many children were ever created. The `cversion` that clients see derives from it."""
     aversion: int
     owner: int
-    """A session, the mark of a container or a TTL, or 0."""
+    """A session id, a value that marks a container or a TTL (`CONTAINER_OWNER`), or 0."""
     pzxid: int
     children: int = 0
     """Counted by `ZnodeTree.znodes`."""
@@ -232,11 +232,9 @@ class ZnodeTree:
         return self._update(_key(path)[0], columns, zxid, creates)
 
     def _update(self, path: bytes, columns: str, *values: object) -> bool:
-        """Change a znode, if it exists (rule 3). Return whether it does."""
         return self._run(f"UPDATE znodes SET {columns} {_AT}", (*values, *_key(path))).rowcount > 0
 
     def _remove_descendants(self, path: bytes) -> None:
-        """Apply rule 2."""
         if self._run("DELETE FROM znodes WHERE parent = ?", (path,)).rowcount:
             deeper = path + b"/", path + b"0"  # the character after the slash
             self._run("DELETE FROM znodes WHERE parent >= ? AND parent < ?", deeper)
@@ -265,7 +263,6 @@ def scratch_tree(place: Path) -> Iterator[ZnodeTree]:
 
 
 def _key(path: bytes) -> tuple[bytes, bytes]:
-    """Return the parent and the name; the root may be written `/` or as nothing."""
     parent, _, name = path.rpartition(b"/")
     return parent, name
 
