@@ -271,7 +271,7 @@ def check_entries(
         if not may_fetch:
             raise DamagedEntry(damaged)
         warnings.append(
-            f"entry {damaged} of the log is damaged; this replica is no witness in elections"
+            f"entry {damaged} of the log is damaged; this replica does not stand for election"
             " until other replicas have sent that entry, or a leader has replaced it"
         )
     if log.damaged_frames and not warnings:

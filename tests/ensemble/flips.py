@@ -151,7 +151,7 @@ class Flipping:
         assert "Traceback" not in output
         if "fetched from the leader" in output:
             self.outcomes["tree fetched anew"] += 1
-        elif "no witness" in output:
+        elif "does not stand for election" in output:
             self.outcomes["entries mended"] += 1
         elif "begins anew" in output:
             self.outcomes["log begun anew at the tree"] += 1
