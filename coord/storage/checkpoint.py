@@ -274,8 +274,7 @@ class CheckpointWriter:
             yield from self._write_journal()
             yield from self._merge()
         else:
-            # a crash may have left an incomplete journal
-            self._open.drop(self._file.journal, delete=False)
+            self._open.drop(self._file.journal, delete=False)  # left incomplete by a crash
             for _ in self._put_in_order():
                 yield False
             self._file.put_state(self._open, b"point", self.checkpoint.encode())
