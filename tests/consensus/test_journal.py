@@ -361,3 +361,9 @@ def test_nothing_is_in_force_once_the_founding_entry_is_truncated():
     assert configurations.in_force == (CONFIGURATION,)
     configurations.truncate(0, 0)
     assert (configurations.in_force, configurations.newest_index) == ((), 0)
+
+
+def test_an_epoch_is_adopted_only_once(bench):
+    bench.lead(1 << 16, 2)
+    with pytest.raises(BrokenInvariant, match="J2"):
+        bench.journal.adopt(1 << 16, (), 1)

@@ -254,3 +254,13 @@ def test_a_leader_that_was_removed_has_left_only_when_it_no_longer_leads():
     assert (one.node.has_stable_members, one.node.has_left) == (True, False)
     one.hear(3, m.Refusal(one.node.epoch, make_epoch(9, 3)))
     assert one.node.has_left
+
+
+def test_a_members_new_disk_is_heard_while_a_change_counts_both_of_its_disks():
+    one = ScriptedNode().lead()
+    own, second, third = one.configuration.members
+    members = own, attrs.evolve(second, disk_id=99), third
+    index = one.node.change(attrs.evolve(one.configuration, members=members))
+    one.run()
+    one.hear(2, m.Ack(one.node.epoch, 99, index, index))
+    assert (one.node.peers[0].disk_id, one.node.peers[0].stored) == (99, index)

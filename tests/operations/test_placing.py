@@ -130,3 +130,12 @@ def test_the_counts_and_the_digest_are_right(shell):
 def test_the_next_zxid_is_above_all_that_a_placed_stat_shows(shell, field):
     place(shell, "/a", stat=attrs.evolve(THERE, **{field: 0x900}))
     assert shell.run("create2 /b") == f"/b {0x901}"
+
+
+def test_its_data_counts_in_the_size_of_the_tree(shell):
+    machine = shell.server.machine
+    place(shell, "/a", b"")
+    before = machine.data_bytes
+    for data in (b"four", b"1"):
+        place(shell, "/a", data)
+        assert machine.data_bytes == before + len(data)

@@ -5,7 +5,7 @@ import pytest
 
 from coord.replica.connections import InFlightRequest
 from coord.replica.leases import ReadBarriers, ReplicaLease
-from coord.replica.messages import BarrierReply, Echo, Report, encode
+from coord.replica.messages import BarrierReply, BarrierRequest, Echo, Report, encode
 from coord.replica.sessions import DIGESTS_KEPT
 
 
@@ -169,3 +169,29 @@ def test_no_replica_keeps_the_ids_of_ended_sessions(ensemble):
         activity.ended.add(7)
     ensemble.run(500)
     assert [activity.ended for activity in activities] == [set()] * 3
+
+
+def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):
+    leader, (home, heir) = ensemble.leader, ensemble.followers
+    client = ensemble.client(home)
+    ensemble[leader].replica._receivers[BarrierRequest] = lambda _peer, _message: None
+    xid = client.sync()
+    ensemble.run(10)
+    ensemble.node(leader).resign(heir)
+    ensemble.until(lambda: ensemble.leader == heir)
+    ensemble.run(200)
+    assert client.xids() == [xid]
+
+
+def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(ensemble, follower):
+    reader, writer = ensemble.client(follower.id), ensemble.client(ensemble.leader)
+    fan_out = follower.clients.back_pressure.fan_out
+    fan_out.is_behind = True  # so no entry is applied
+    writer.create("/a")
+    ensemble.until(lambda: follower.is_behind)
+    xid = reader.sync()
+    ensemble.run(100)
+    assert reader.xids() == []
+    fan_out.is_behind = False
+    ensemble[follower.id].round([])
+    assert reader.xids() == [xid]

@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from coord import jute
-from coord.consensus.configuration import ensemble_number
+from coord.consensus.configuration import ensemble_number, has_replaced
 from coord.consensus.effects import Effects
 from coord.consensus.log import DiskProgress
 from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Offer, Prepare, Promise
@@ -405,3 +405,8 @@ def test_an_empty_replica_says_that_it_founds_no_second_ensemble(here, there, is
     met = Meeting(ensemble=here, is_untried=is_untried)
     assert met.accept(hello(2, 1, there)) is not None
     assert ["has the data of an ensemble" in line for line in met.lines] == [True] * is_told
+
+
+def test_no_ensemble_has_replaced_itself():
+    assert has_replaced(LATER, OLDER)
+    assert not has_replaced(LATER, LATER)

@@ -191,15 +191,17 @@ def test_short_writes_of_a_client_with_long_identities_count_with_those(served, 
     assert MIB < served.clients.origin.pending_bytes < MIB + 8000
 
 
-def test_a_long_request_has_not_stalled_while_its_client_waits_for_this_replica(served):
+@pytest.mark.parametrize("has_write", [True, False])
+def test_a_long_request_has_not_stalled_while_its_client_waits_for_this_replica(served, has_write):
     waits, *others = (served.attached() for _ in range(FITTING + 1))
-    waits.create("/unanswered")
+    if has_write:
+        waits.create("/unanswered")
     for client in (waits, *others):
         served.clients.received(client.connection, LONG[:100])
     waits.connection.stop()
     served.clients.back_pressure.check(waits.connection)
     pass_time(served, STEP_MS + 1)
-    assert (waits.is_cut, others[0].is_cut) == (False, True)
+    assert (waits.is_cut, others[0].is_cut) == (not has_write, has_write)
 
 
 @limited(memory_bytes_max=MIB)

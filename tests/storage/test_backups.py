@@ -381,3 +381,8 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
     stored = SETTINGS.with_digest_algorithms(("SHA-256",))
     _, warnings = restored_settings(tmp_path, stored, script, digest_algorithms=named)
     assert [each.split()[-1] for each in warnings] == advice.split()
+
+
+def test_a_backup_whose_format_is_no_number_is_damaged(backup):
+    with pytest.raises(BackupError, match="its first line is damaged"):
+        whole(backup.replace(b" 1 ", b" ? ", 1))

@@ -1,10 +1,13 @@
 """Entries that are damaged on the disk: shown up to there, and kept until others take the place."""
 
+from contextlib import closing
+
 import pytest
 
-from coord.consensus.log import HardState, position_after
+from coord.consensus.log import HardState, LogPosition, position_after
 from coord.storage.catch_up import write_checkpoint
 from coord.storage.errors import DamagedEntry
+from coord.storage.log_file import LogFile
 from coord.storage.storage import Storage
 from tests.storage.samples import history, persist, plant, spoil
 
@@ -92,3 +95,12 @@ def test_another_end_of_the_same_length_is_not_taken_for_the_one_that_was_stored
     storage = start(may_lack_tree=True)
     storage.log.write([persist(hard=HardState(2, 2, 4, 0, position_after(other[9])))])
     assert start(may_lack_tree=True).log.last_index == 4
+
+
+@pytest.mark.parametrize(("flipped", "intact"), [(0, 3), (1, 2)])
+def test_a_last_entry_that_is_not_the_recorded_one_is_damaged(open_log, tmp_path, flipped, intact):
+    entries = history(3)
+    reach = LogPosition(3, entries[2].epoch, entries[2].chain ^ flipped)
+    open_log().write([persist(*entries, hard=HardState(1, 1, 0, 0, reach))])
+    with closing(LogFile(tmp_path / "log" / "data.mdb")) as file:
+        assert file.extent(file.states()[1]) == (intact, 3)

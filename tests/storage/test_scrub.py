@@ -172,3 +172,4 @@ def test_few_branch_pages_are_kept_in_memory(path, monkeypatch):
         scrub.look_at_all(b"nodes")
         scrub.look_at_all(b"rows")
         assert len(scrub._branches) == 1
+    assert scrub._data.closed

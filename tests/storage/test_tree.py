@@ -328,3 +328,9 @@ def test_a_row_counts_with_its_key_in_the_size_of_a_memtable():
     memtable = Memtable()
     memtable.change_row(Table.SESSIONS, b"k" * 1000, None)
     assert memtable.size > 1000
+
+
+def test_a_new_znode_counts_with_its_path_in_the_size_of_a_memtable():
+    memtable = Memtable()
+    memtable.add_node(b"/" + b"n" * 1000, b"")
+    assert memtable.size > 1000
