@@ -1,12 +1,12 @@
 """Barriers, which stay closed until a client opens them; and double barriers.
 
 A barrier is closed while its znode exists. The znode is persistent, so the barrier stays closed if
-the client that closed it dies. Its data is that client's marker. kazoo's Barrier and Curator's
-DistributedBarrier use the same znode.
+the client that closed it dies. Its data is a marker: a random id that shows who closed it. kazoo's
+Barrier and Curator's DistributedBarrier use the same znode.
 
-1. `wait` syncs first, and returns only when a server says that the znode is missing. A client that
-   was told of a closed barrier therefore finds it closed. A lost connection or session lets nobody
-   through.
+1. `wait` syncs first, so a lagging server cannot hide a barrier that was closed before the call. It
+   returns only when a server says that the znode is missing, never for a lost connection or
+   session.
 2. A `closed` block deletes only its own znode. If the barrier was opened meanwhile and closed by
    another client, it stays closed.
 
@@ -16,7 +16,9 @@ nobody can know whether its work is done. If a client reopens and closes the bar
 another's block ends, that block may delete the new znode: the servers compare versions, and both
 are 0.
 
-At a double barrier, `count` members begin together, and go on when all have ended. Its children:
+At a double barrier, `count` members begin together, and go on when all have ended. One such passage
+is a *round*. The barrier's children:
+
     members/MARKER-NUMBER   a member that waits or has begun; ephemeral
     round                   the names of the members that have begun, one a line; persistent,
                             and empty between two rounds
@@ -183,7 +185,6 @@ class DoubleBarrier(Acquirer):
 
     parent: str
     count: int
-    """How many members begin together."""
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.count <= COUNT_MAX:
@@ -240,7 +241,7 @@ class DoubleBarrier(Acquirer):
                     await watched.wait()
 
     async def _begin(self, member: Place, version: int, watched: WatchSet) -> bool:
-        """Begin a round, if there are enough members; False: wait for more."""
+        """Try to begin a round; return False if there are too few members yet."""
         session = member.session
         watched.expect(member.path, WatcherType.DATA)
         if await self.calls.exists(member.path, watch=True, session=session) is None:

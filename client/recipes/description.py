@@ -74,7 +74,7 @@ async def describe(queue: Queue, path: str) -> LockDescription:
 def _holds(contenders: list[Contender], each: Contender) -> bool:
     try:
         other = blocker(contenders, each, None)
-        # An upgrade holds when the only contender ahead of it is its own read lock.
+        # An upgrade has the lock once the only contender ahead of it is its own read lock.
         is_upgrade = each.kind == "upgrade"
         return other is None or (is_upgrade and blocker(contenders, each, other.name) is None)
     except WouldDeadlock:

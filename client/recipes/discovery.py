@@ -121,7 +121,7 @@ class Usage:
     czxid: int
     """The zxid of its registration. A new one means a new process, whose counts start at 0."""
     turn: float
-    """How often it was picked, divided by its weight. The lowest is next."""
+    """Rises by 1 / weight with each pick. Round robin picks the lowest."""
     in_use: int = 0
     """How many blocks use it now."""
     failures: int = 0
@@ -161,16 +161,9 @@ STRATEGIES: dict[StrategyName, Callable[[Sequence[Usage], str], Usage]] = {
     "least_used": _least_used,
     "sticky": _sticky,
 }
-"""Each strategy picks from at least one instance."""
-
 EJECT_AFTER = 3
-"""An instance is ejected after this many failures in a row."""
-
 EJECT_SECONDS = 5.0
-"""The duration of the first ejection."""
-
 EJECT_FACTOR_MAX = 64
-"""The longest ejection, as a multiple of the first."""
 
 
 class NoInstance(Exception):  # noqa: N818  (it says what there is)
@@ -310,7 +303,8 @@ class Discovery:
             usage = min(usages, key=lambda usage: usage.ejected_until)
         for each in self._usages.values():
             if each.instance.draining or each.ejected_until > now:
-                each.turn = max(each.turn, usage.turn)  # or it gets all the work when it is back
+                # Keep pace, or it would get every pick when it returns.
+                each.turn = max(each.turn, usage.turn)
         usage.turn += 1 / usage.instance.weight
         return usage
 
@@ -327,7 +321,6 @@ class Discovery:
         usage.ejected_until = trio.current_time()
 
     def _refresh(self) -> None:
-        """Take over the changes in the cache."""
         if self._seen == self._cache.published:
             return
         self._seen = self._cache.published

@@ -1,4 +1,8 @@
-"""Elections: a leader's term, observing the leader, and standing again after each loss."""
+"""Leader election: leading, observing the leader, and rejoining the election after a loss.
+
+Each candidate has a znode in a queue (`queue`), and the first one leads. A `Term` is one client's
+time as the leader; it has nothing to do with the epochs of the servers.
+"""
 
 import random
 from collections.abc import Awaitable, Callable, Iterator
@@ -67,7 +71,7 @@ class Backoff:
 Result = TypeVar("Result")
 
 RESIGNED_SECONDS = 1.0
-"""How long a leader that has resigned waits before it stands again."""
+"""How long a leader that has resigned waits before it rejoins the election."""
 
 _log = LibraryLog("recipes.election")
 
@@ -243,7 +247,6 @@ class Observation(Iteration[Leader | None]):
                     return None
 
     def _turn_to(self, path: str, kind: WatcherType) -> None:
-        """Watch another znode, of which nothing has been read yet."""
         self._watches.leave(self._waiter)
         self._waiter = self._watches.wait_for(path, kind)
         self._waiter.lower_flag()
@@ -257,11 +260,11 @@ async def run_leader(
     work: Callable[[Term], Awaitable[Result]],
     restart: Backoff | None,
 ) -> Result:
-    """Lead and work until the work returns; return its result. Stand again after each loss.
+    """Win the election, run `work`, and return its result.
 
-    Stand again also when the work resigns. Without `restart`, raise any error of the work. With
-    `restart`, log the error, pause, and run the work in a new term. Raise the error when no pause
-    is left or the client is closed.
+    If the leadership is lost or the work resigns, rejoin and run the work again. Without `restart`,
+    raise any error of the work. With `restart`, log the error, pause, and run the work in a new
+    term. Raise the error when no pause is left or the client is closed.
     """
     pauses = None if restart is None else restart.pauses()
     while True:

@@ -1,6 +1,6 @@
-"""Fences, which reject the orders of a former holder.
+"""Fences, which reject the requests of a lock's former holder.
 
-A holder sends `held.token` with each order, and tokens grow from holder to holder. A token below
+A holder sends `held.token` with each request, and tokens grow from holder to holder. A token below
 the highest one seen comes from a client that has lost its lock and has not noticed yet.
 """
 
@@ -75,7 +75,7 @@ class StoredFence:
         return (await self._read())[1]
 
     async def _read(self) -> tuple[int, int]:
-        """Return the version and the token of the znode. Create the znode if it is missing."""
+        """Return the znode's version and token. Create the znode if it is missing."""
         while True:
             await self._operations.sync(self._path)
             try:

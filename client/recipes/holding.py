@@ -1,10 +1,11 @@
-"""The life of a hold: of a lock, permit, leadership, round, claim or lease.
+"""The life of a hold: a client's possession of a lock, permit, leadership, lease or the like.
 
-An `Acquirer` takes a `Place` at the servers. `BaseHold.block` runs the body in that place and then
-releases it. The kinds of hold differ in their deadline and their guard.
+An `Acquirer` creates a znode, the `Place`, and waits until it may hold. `BaseHold.block` runs the
+user's `async with` body, and then deletes the znode. A hold is certain only until its deadline. A
+*proof* moves the deadline: a reply which shows that the session, or the lease, was still alive.
 
 1. The body runs in a cancel scope. The client cancels it when the session ends, when the deadline
-   passes without a new proof, or when somebody deletes the znode. The block then raises LockLost.
+   passes, or when somebody deletes the znode. The block then raises LockLost.
 2. The client deletes the znode only after the body and all its child tasks have ended. The next
    holder therefore never runs beside them.
 3. A hold reports that it has ended from the moment its release begins. A task that outlives the
@@ -12,7 +13,7 @@ releases it. The kinds of hold differ in their deadline and their guard.
 
 Cancellation is not enough, because a suspended process does not notice it. A write under a lock
 should carry `held.token` for its receiver to check (`Fence`). A write to the same ensemble should
-go through `held.client` or `held.transaction()`.
+go through `held.client` or `held.transaction()`, which add a *guard*: a check of the znode.
 """
 
 from collections.abc import AsyncIterator, Awaitable
@@ -50,9 +51,8 @@ class Acquirer:
     janitor: Janitor
     lines: Lines
     nursery: trio.Nursery
-    """The client's nursery, for the tasks that watch over a hold."""
     prove: Prove
-    """Which replies prove that the session lives."""
+    """Which replies count as proofs: "ping" accepts those to pings too, "sync" does not."""
 
     async def acquire(self, *, wait: bool) -> Place:
         """Wait until a place can be held; without `wait`, raise WouldBlock instead.
@@ -71,7 +71,10 @@ class Acquirer:
                 place.turn = None
 
     async def _in_turn(self, turn: Turn, taking: Awaitable[AnyPlace]) -> AnyPlace:
-        """Pass a task's turn on to the place that it takes; leave the line if that fails."""
+        """Await a place and store `turn` in it, or end the turn if that fails.
+
+        The turn keeps this client's other tasks away from the same lock until `release`.
+        """
         try:
             place = await taking
         except BaseException:
@@ -91,9 +94,9 @@ class Acquirer:
             raise
 
     async def _prove(self, session: Session) -> None:
-        """Make sure that a session has some time to live before a body relies on it.
+        """Get a fresh proof unless there is a recent one, so that the deadline lies ahead.
 
-        The body must begin without another wait, or it could begin beside the next holder's.
+        The body must begin right afterwards: during another wait the hold could pass to others.
         """
         loop, how = self.calls.loop, self.prove
         if loop.clock() - session.proofs.latest(how) > session.timeout / 6:
@@ -137,7 +140,7 @@ class BaseHold:
         return self._guard()
 
     def check(self) -> None:
-        """Raise LockLost unless the hold is proved now. Call it before each side effect.
+        """Raise LockLost unless the hold is certain to be valid now. Call it before side effects.
 
             held.check()
             await pay(invoice)
@@ -150,7 +153,7 @@ class BaseHold:
             raise self._error(self.lost or self._overdue())
 
     def seconds_left(self) -> float:
-        """Return how long the hold lasts without a new proof; 0 once it is lost or has ended."""
+        """Return how long the hold lasts if no server answers any more; 0 once lost or ended."""
         return 0.0 if self._is_released else self._seconds_proved()
 
     @property
@@ -201,7 +204,7 @@ class BaseHold:
             raise error
 
     def _deadline(self) -> float:
-        """Return until when the hold is proved, by the client's clock."""
+        """Return until when the hold is certain, by the client's clock."""
         raise NotImplementedError
 
     def _start_watching(self) -> None:
@@ -213,19 +216,19 @@ class BaseHold:
         raise NotImplementedError
 
     def _released(self, *, was_missing: bool) -> None:
-        """Take note of a release. was_missing: the znode had gone before."""
+        """Hook, called after the release. was_missing: somebody else had deleted the znode."""
 
     def _guard(self) -> Guard:
         return Guard(self._place.path, is_over=lambda: self._is_released)
 
     def _overdue(self) -> str:
-        """Return the reason of a loss by the deadline."""
+        """Return the reason to report when the deadline has passed."""
         return self._calls.loop.too_old()
 
     def _seconds_proved(self) -> float:
         loop = self._calls.loop
         if self._reason is not None or loop.is_forked:
-            return 0.0  # a fork would not hear of the end
+            return 0.0  # a forked child has no connection that would tell it of a loss
         return max(0.0, self._deadline() - loop.clock())
 
     @property

@@ -27,7 +27,6 @@ from coord.client.znodes import Znode
 from coord.frozen import define
 
 KEPT_SECONDS = 30.0
-"""The default time to live."""
 
 
 @define(eq=False)
@@ -35,14 +34,13 @@ class KeptZnode(SharedName):
     """The kept znode, and what this client has written to it."""
 
     data: bytes = attrs.field(default=b"", init=False)
-    """The data for the next write."""
     mzxid: int = attrs.field(default=0, init=False)
     """The zxid of the last write that was answered."""
     is_in_doubt: bool = attrs.field(default=False, init=False)
     """Whether a later write was sent and not answered."""
 
     def is_ours(self, znode: Znode) -> bool:
-        """Whether nobody else has written the znode since."""
+        """Whether the znode's latest write is this client's."""
         return znode.stat.mzxid == self.mzxid or (self.is_in_doubt and znode.data == self.data)
 
 

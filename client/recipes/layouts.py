@@ -1,6 +1,8 @@
-"""How contenders are named, in our own layout and in those of other libraries.
+"""Layouts: how coord and other client libraries name the znodes that queue for a lock.
 
-Programs that use the same layout, recipe and path contend with each other, whatever their library:
+Such a znode is a *contender*. Its name has a *marker*, a random id by which its client finds it
+again, and ends with a sequence number. Programs that use the same layout, recipe and path contend
+with each other, whatever their library:
 
 | layout | lock | read/write lock | semaphore | election |
 | --- | --- | --- | --- | --- |
@@ -9,9 +11,9 @@ Programs that use the same layout, recipe and path contend with each other, what
 | zk (go-zookeeper) | Lock | - | - | - |
 
 In our own layout a contender has one znode for coord's clients, and an alias znode for each other
-library. A leader has two aliases for Curator, whose LeaderSelector is a lock. One multi creates
-them all, so every library sees the same order. Those libraries and we therefore exclude each other
-without any setting, except in semaphores.
+library. In an election it has two aliases for Curator: for LeaderLatch, and for LeaderSelector,
+which is a lock. One multi creates them all, so every library sees the same order. Those libraries
+and we therefore exclude each other without any setting, except in semaphores.
 
 The aliases must exist before a client of another library arrives. Such a client creates its znode
 and enters if it sees no name that it knows ahead, so an alias created later would be too late.
@@ -20,10 +22,10 @@ serve all: before the number, coord expects the session and a dash, kazoo `__loc
 `lock-`.
 
 kazoo skips names that it does not know, and Curator sorts them by the whole name. The Lock of
-go-zookeeper fails on them: it is kept out, and `strays` deletes the znodes that it leaves.
+go-zookeeper returns an error on them, and the module `strays` deletes the znodes that it leaves.
 
 As in kazoo, `lock` in the kazoo layout does not see readers: use `write_lock` beside them. In our
-own layout the two are the same.
+own layout `lock` and `write_lock` are the same.
 """
 
 import re
@@ -53,7 +55,7 @@ _SESSION_BITS = (1 << 64) - 1
 _NUMBER = r"(-?\d{10,})$"
 
 _SIGN = "c002d000"
-"""Tells our contenders from Go's, and from those of releases that do not delete strays."""
+"""Begins our markers. go-zookeeper's lack it, as do those of older releases of this client."""
 
 
 @frozen(order=True)
@@ -61,7 +63,6 @@ class Contender:
     """One znode of a queue, parsed from its name."""
 
     number: int
-    """Its sequence number: the lowest is first."""
     name: str
     kind: Kind = attrs.field(order=False)
 
@@ -72,10 +73,9 @@ class Layout(NamedTuple):
     prefixes: Mapping[Kind, str]
     """The name before the sequence number; {marker} and {session} are filled in."""
     pattern: re.Pattern[str]
-    """Finds the tag and the number of a contender."""
+    """Captures the tag, which is the part of a name that tells the kind, and the number."""
     tags: Mapping[str, Kind]
     dashes: bool
-    """Whether markers are written with dashes."""
     container: bool
     """Whether the servers delete the parent once the last contender has gone."""
     aliases: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
@@ -129,7 +129,7 @@ _FOREIGN = Layout(
     dashes=False,
     container=False,
 )
-"""The contenders of all other libraries, as our own layout parses them."""
+"""Parses the contenders of all other libraries, for our own layout."""
 
 _COORD = Layout(
     {
@@ -148,8 +148,9 @@ def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     """Return our own layout with aliases, which end as the names of kazoo and of Curator do."""
     begin = "{marker}-{session:016x}"
     aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
-    # Curator compares an unknown name with the numbers of the others. A name that begins with a
-    # letter comes last. "00a..." would come before 0100000000, and each would wait for the other.
+    # Curator sorts a name that it does not know against the bare numbers of its own contenders. Our
+    # aliases must come last there, so they begin with a letter. A name such as "00a..." would come
+    # before 0100000000, and two clients would wait for each other.
     return _COORD._replace(aliases=aliases, sign=_SIGN)
 
 
@@ -183,8 +184,6 @@ SHARED: dict[LayoutName, Layout] = {
     ),
     "curator": _curators({"__WRIT__": "write", "__READ__": "read", "up-__WRIT__": "upgrade"}),
 }
-"""Read/write locks."""
-
 ELECTIONS: dict[LayoutName, Layout] = {
     "coord": _known_as({"write": ("__lock__", "-latch-", "-lock-")}),
     "kazoo": LOCKS["kazoo"],
@@ -219,11 +218,9 @@ class SemaphoreLayout(NamedTuple):
     """The lock that admits clients to the permits one by one."""
     door_layout: Layout
     permits: str
-    """The parent of the permits."""
     prefix: str
     """The name of a permit; {marker} and {session} are filled in."""
     sequential: bool
-    """Whether the servers append a number to it."""
     limit: str | None
     """The znode whose data is the limit; None if each client passes its own."""
     alias: str | None = None
@@ -274,13 +271,13 @@ _BESIDE = {
     lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
     lazy_pattern(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
 }
-"""Names that a program could use too -> a znode that exists only if a recipe gave the name."""
+"""Names that an application might use too -> a nearby znode that only the recipe creates."""
 
 
 def is_of_a_hold(path: str) -> bool | str:
-    """Tell whether an ephemeral znode belongs to a hold or a contender, in any layout.
+    """Tell whether an ephemeral znode is a recipe's: a contender, permit, claim or the like.
 
-    A path as the result means: yes, if the znode at that path exists.
+    If the name leaves a doubt, return another path: the answer is yes if that znode exists.
     """
     if _OF_A_HOLD.search(path) is not None:
         return True

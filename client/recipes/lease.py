@@ -1,29 +1,31 @@
-"""Leases: holds that last a fixed number of seconds per renewal, by the servers' clock.
+"""Leases: exclusive holds that last a fixed number of seconds per renewal, by the servers' clock.
 
 A lock ends with its session; a lease does not. The holder can lose its session, change networks or
-sleep, and keeps the lease for the agreed time.
+sleep, and keeps the lease for the agreed time. A *term* is one holder's time with the lease.
 
 The lease's znode holds the name of the current term, or nothing. Its children:
-    term-MARKER   a term. Its mtime is the last renewal. Its data is the duration in seconds, a
-                  line break, and the holder's own data
+
+    term-MARKER   a term, with a random id. Its mtime is the last renewal. Its data is the duration
+                  in seconds, a line break, and the holder's own data
     clock         written to read the servers' time from its mtime
     lease_holder  shows the term to kazoo: see `lease_holder`
 
 1. A term is over when its last renewal is older than its duration. An arriving contender takes that
    age from the servers' clock: it compares the term's mtime with that of a fresh write. After that
-   it counts on its own monotonic clock, and takes each renewal as new when it hears of it. An mtime
-   in the future means that the servers' clock was set back, and counts as new too.
-2. One multi begins a term and deletes the previous one, conditional on the version that was found
-   to be over. A renewal that comes in between wins.
-3. The holder counts from the moment before it sent the last answered renewal. Its body is therefore
-   cancelled before the term is over, provided that its clock runs at the right speed.
-4. Each term's znode has a unique name, so a guard holds for that term only.
+   it counts on its own monotonic clock, from the moment when it hears of each renewal. An mtime in
+   the future means that the servers' clock was set back, and counts as age 0.
+2. One multi begins a term and deletes the previous term's znode, conditional on the version that
+   the contender read. If the holder has renewed meanwhile, the multi fails.
+3. The holder counts from the moment before it sent the last answered renewal. Its `async with` body
+   is therefore cancelled before the term is over, provided that its clock runs at the right speed.
+4. Each term's znode has a unique name, so a transaction that checks it (a guard) fails in any later
+   term.
 
 Limits: the servers' clocks may differ by SKEW_SECONDS, since a new leader brings its own. If the
 clock jumps further ahead, a contender that arrives before the next renewal takes over a running
-term; a guard or the token then stops the former holder. A holder that dies blocks others until its
-term is over, and leaves two small znodes until the next term. A renewal costs a read and a write,
-three times per duration.
+term; a guard or the fencing token then stops the former holder. A holder that dies blocks others
+until its term is over, and leaves two small znodes until the next term. A renewal costs a read and
+a write, three times per duration.
 """
 
 import math
@@ -52,9 +54,8 @@ from coord.wire.numbers import WatcherType
 
 SKEW_SECONDS = 1.0
 """How far the servers' clocks may differ. Contenders wait this much longer."""
-
 PAUSE_SECONDS_MAX = 60.0
-"""A waiting contender checks at least this often: kazoo's lease ends by a clock that can be set."""
+"""A waiter checks at least this often: kazoo's lease ends by wall time, which can jump."""
 
 LOOK_SECONDS = 1.0
 """The holder reads its clock this often, because the machine may have been suspended."""
@@ -132,7 +133,7 @@ class Lease(BaseHold):
             self._calls.loop.leases.remove(self)
             self._renewing.cancel()
             with trio.CancelScope(shield=True):
-                await self._stopped.wait()  # no renewal may be sent behind the release
+                await self._stopped.wait()  # no renewal may be sent after the release
 
     async def _renew(self) -> None:
         try:
@@ -190,7 +191,7 @@ class LeaseContender(Acquirer):
     """Takes one lease."""
 
     door: Queue
-    """The lock under which kazoo takes the lease. It has our path and data, too."""
+    """The lock under which kazoo takes the lease. It also stores the lease's path and our data."""
     seconds: float
     _ends: dict[int, float] = attrs.field(factory=dict, init=False)
     """When another holder's term ends by our clock; the key is the zxid of its last renewal."""
@@ -215,7 +216,7 @@ class LeaseContender(Acquirer):
         return await self._in_turn(turn, self._acquire(wait=wait))
 
     async def _acquire(self, *, wait: bool) -> LeaseTerm:
-        self._ends.clear()  # a decorated function takes the lease with us at each call
+        self._ends.clear()  # a decorated function reuses this object for each call
         session = await self.calls.loop.attached()
         marker = new_marker()
         path = f"{self.parent}/term-{marker}"
@@ -232,7 +233,7 @@ class LeaseContender(Acquirer):
         return term
 
     async def _begin(self, term: LeaseTerm, watched: WatchSet, *, wait: bool) -> int | None:
-        """Try to begin the term and return its token. None, possibly after a wait: try again."""
+        """Begin the term and return its token; or return None, maybe after a wait, for a retry."""
         watched.begin()
         watched.expect(self.parent, WatcherType.DATA)
         root = await self.calls.get_or_create(self.parent, watch=True)

@@ -1,12 +1,13 @@
 """The znode `LEASE/lease_holder`, from which kazoo's NonBlockingLease learns who has a lease.
 
-Its data is JSON: the holder, and the end of the lease in UTC.
+Its data is JSON: the holder, and the end of the lease in UTC. coord's own clients go by another
+znode, the *term* (see `lease`), and write this one so that kazoo respects their lease.
 
 1. We create, renew and delete it in the same multi as the term that it stands for.
 2. kazoo replaces an expired one in two writes, while it holds its lock at the lease's path. When we
    find an expired one, we therefore take that lock and read the znode again.
-3. kazoo writes its znode once, so it has version 0. We write ours twice when we create it. Our
-   renewals are conditional on a version, so they can never overwrite kazoo's znode.
+3. kazoo writes its znode once, so it has version 0. We write ours twice when we create it, so its
+   version is at least 1. Our renewals demand that version, so they never overwrite kazoo's znode.
 
 Limits: kazoo uses its own clock. If that is ahead by more than two thirds of the duration, kazoo
 takes a lease that is still held. The holder finds out at its next renewal.
@@ -32,7 +33,6 @@ _VERSION = 1
 _DATE = "%Y-%m-%dT%H:%M:%S"
 
 _OURS = "coord "
-"""The prefix of our holders' names."""
 
 
 def path_below(lease: str) -> str:
@@ -65,6 +65,6 @@ def creation(lease: str, data: bytes) -> list[MultiOperation]:
 
 
 async def version(calls: Calls, lease: str, marker: str) -> int | None:
-    """Return the version of the znode, if it stands for this term."""
+    """Return the znode's version; None unless it stands for the term with this marker."""
     znode = await calls.find(path_below(lease))
     return None if znode is None or marker.encode() not in znode.data else znode.stat.version

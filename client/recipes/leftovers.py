@@ -1,10 +1,12 @@
 """The znodes that recipes create, and the janitor task that deletes them when they are left over.
 
-A task that gives up a place cannot wait for ever: it may be cancelled, or there may be no
-connection. It waits briefly, and the janitor keeps trying for as long as the owning session lasts.
-An ephemeral znode goes with its session anyway. A persistent znode would stay, and so would one of
-an exported session, so a closing client waits for those. A killed client deletes nothing: the
-client that resumes its session releases what it held.
+A task that gives up a lock, or stops waiting for one, must delete its znode (`Place`). It cannot
+wait long for that: it may be cancelled, or there may be no connection. It waits briefly, and the
+janitor keeps trying for as long as the owning session lasts.
+
+An ephemeral znode goes with its session anyway, unless the session was exported for another process
+to resume. A closing client therefore waits for the deletes of those znodes and of persistent ones.
+A killed client deletes nothing: the client that resumes its session releases what it held.
 """
 
 from collections import deque
@@ -47,7 +49,7 @@ class Place:
     session: Session
     parent: str
     marker: str
-    """The unique part of its name."""
+    """A random id in its name, by which the client finds it after a lost reply."""
     path: str = ""
     """Empty until the servers' sequence number is known."""
     aliases: tuple[str, ...] = ()
@@ -57,7 +59,7 @@ class Place:
     token: int = 0
     """The zxid at which the place was taken: greater than that of every earlier place."""
     turn: Turn | None = None
-    """The turn among this client's tasks, if they stand in line for it."""
+    """Keeps this client's other tasks away from the same lock until the release; see `lines`."""
     is_unwanted: bool = attrs.field(default=False, init=False)
     """Whether its release has begun. A hold then reports that it has ended."""
     done: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -97,14 +99,14 @@ class Place:
         await calls.sync(self.session)
         names = await calls.names(self.parent, self.session)
         found = [f"{self.parent}/{name}" for name in names if self.marker in name]
-        found.sort(key=lambda path: path[-10:])  # its number is lower than those of its aliases
+        found.sort(key=lambda path: path[-10:])  # the znode was created before its aliases
         self.aliases = tuple(dict.fromkeys((*self.aliases, *found[1:])))
         return found[0] if found else ""
 
 
 @define(eq=False)
 class SharedName(Place):
-    """A place whose name other clients use too, so only its content shows whose it is."""
+    """A place whose path other clients use too, so only its content shows whose it is."""
 
     def is_ours(self, znode: Znode) -> bool:
         """Whether this client wrote the znode: by default, whether its data is the marker."""
@@ -123,8 +125,8 @@ class SharedName(Place):
 class Janitor:
     """Deletes the znodes of released places, one at a time.
 
-    The backlog is bounded: each entry is an acquisition that was given up, and the entries of an
-    ended session need no request.
+    The backlog drains once there is a connection, and the places of an ended session need no
+    request.
     """
 
     def __init__(self, calls: Calls) -> None:
@@ -134,7 +136,6 @@ class Janitor:
         self._is_stuck = False
         """Whether a wait for the first entry has timed out. Later tasks then do not wait."""
         self._heir = trio.CancelScope()
-        """Cancels `inherit`."""
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -173,10 +174,10 @@ class Janitor:
                 )
 
     async def inherit(self, session: Session, seconds: float) -> None:
-        """Delete the contenders and holds that a killed client left in a resumed session.
+        """Delete the znodes of recipes, such as locks, that a killed client left in this session.
 
-        The session's other ephemeral znodes belong to the program, and stay. No new hold begins
-        until the old ones are listed.
+        The session's other ephemeral znodes belong to the program, and stay. This client takes no
+        lock until it has listed the old znodes, so that it cannot delete one of its own.
 
         seconds: the earlier client's session timeout; that of the resumed session may differ.
         """
@@ -228,7 +229,7 @@ class Janitor:
 
 
 async def _outlast(calls: Calls, session: Session, seconds: float) -> None:
-    """Wait one session timeout, so that an earlier client that is only cut off has lost its holds.
+    """Wait one session timeout: if the earlier client still runs, it gives up its locks by then.
 
     Start over after a lost connection: that client may have taken the session back.
     """
@@ -241,7 +242,6 @@ async def _outlast(calls: Calls, session: Session, seconds: float) -> None:
 
 
 async def _held(calls: Calls, session: Session) -> list[str]:
-    """Return the contenders and holds among the ephemeral znodes of a session."""
     await calls.sync(session)
     held = []
     request = GetEphemeralsRequest("/")

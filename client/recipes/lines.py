@@ -1,11 +1,11 @@
 """Orders the tasks of one client that want the same lock.
 
-The tasks stand in a local line, first come first served, and only the first joins the queue at the
-servers. A process therefore has one znode per lock, and processes take turns however many of their
-tasks wait. Readers pass the line at once, since they do not wait for each other.
+The tasks wait in a *line* inside the process, first come first served; a `Turn` is one task's
+position in it. Only the first task joins the lock's queue at the servers. A process therefore has
+one znode per lock, however many of its tasks wait. Readers need not wait in the line.
 
-A task that would certainly wait for itself gets an error. If the holder may be waiting for the
-task, as for its child, the task waits and the log names both.
+A task that would certainly wait for itself gets an error. If a deadlock is only possible, as when
+the holder's child task asks for the same lock, the task waits and a warning names both.
 """
 
 from collections.abc import Iterator
@@ -44,11 +44,9 @@ class _Line:
     gate: trio.Semaphore = attrs.field(factory=lambda: trio.Semaphore(1))
     """Admits one task at a time, in order of arrival."""
     turns: "list[Turn]" = attrs.field(factory=list)
-    """The tasks that wait or have their turn."""
     by_asker: "dict[int, list[Turn]]" = attrs.field(factory=dict)
     """The same turns by `Asker.key`: thousands of tasks may stand in line."""
     watching: trio.CancelScope | None = None
-    """Cancels `watch`, which starts when the first task has to wait."""
 
     async def watch(self, path: str, scope: trio.CancelScope) -> None:
         """Warn, once per holder, if a holder seems to wait for a task behind it."""
@@ -79,15 +77,14 @@ class Turn:
     asker: Asker
     is_alone: bool
     number: int
-    """Increases along the line."""
     is_through: bool = False
-    """Whether it has passed the gate, or need not."""
+    """Whether its wait in the line is over. A reader's is over at once."""
     is_named: bool = False
     """Whether the log has said that another task waits for it."""
     parents: tuple[int, ...] = attrs.field(factory=PARENTS.get, init=False)
 
     def may_await(self, waiter: "Turn") -> bool:
-        """Whether this holder has started the waiter, or waits for another thread."""
+        """Whether this holder may depend on the waiter: it started it, or waits for a thread."""
         return id(self.asker.who) in waiter.parents or self.asker.waits_for_a_thread()
 
     def leave(self) -> None:
@@ -112,7 +109,7 @@ class Lines:
         self._lines: dict[str, _Line] = {}
 
     async def take(self, path: str, *, alone: bool, wait: bool) -> Turn:
-        """Return a turn. With `alone`, first wait until no other task has such a turn.
+        """Join the line for `path`. With `alone`, wait until earlier turns with `alone` have left.
 
         Raises RuntimeError when this task would wait for itself. Without `wait`, raises
         trio.WouldBlock instead of waiting.

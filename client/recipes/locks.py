@@ -1,6 +1,8 @@
-"""Locks. `Held` is also the base class of every other hold that ends with its session.
+"""Locks, as the body of `async with zk.lock(...)` sees them.
 
-`queue` decides which client gets a lock, and `holding` runs the block.
+A *hold* is a client's possession of a lock or the like. `Held` is the base class of all holds that
+end with their session. The module `queue` decides which client gets a lock, and `holding` runs the
+body and cancels it when the hold is lost.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -29,7 +31,7 @@ from coord.frozen import define
 from coord.wire.errors import SessionExpired, ZooKeeperError
 from coord.wire.numbers import WatcherType
 
-# Programs and pickles name the last four by this module, too.
+# The last four are defined elsewhere, but programs and pickles import them from here.
 __all__ = ["Held", "ReadHeld", "Contending", "Fence", "LockDescription", "StoredFence"]  # noqa: RUF022
 
 
@@ -134,14 +136,13 @@ class Held(BaseHold):
             loop.instruments.tell(Instrument.lock_held, self.path, self.token, seconds)
 
     async def _watch_znodes(self, watching: trio.CancelScope) -> None:
-        """Lose the hold when one of its znodes is deleted."""
         with watching, WatchSet(self._calls.watches) as watched:
             try:
                 while True:
                     for path in self._place.paths:
                         watched.expect(path, WatcherType.DATA)
                         stat = await self._calls.exists(path, watch=True, session=self.session)
-                        # In a work queue, the next holder creates a znode of the same name.
+                        # A later czxid: another worker has claimed the same entry of a work queue.
                         if stat is None or stat.czxid > self.token:
                             self.lose("its znode was deleted")
                             return

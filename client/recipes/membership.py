@@ -48,8 +48,6 @@ SESSIONS_MAX = 16
 """How many sessions a member remembers. The znodes of older ones have long expired."""
 
 CHECK_SECONDS = 10.0
-"""The default time between two health checks."""
-
 _log = LibraryLog("recipes.health")
 
 
@@ -58,9 +56,8 @@ class HealthCheck:
     """Calls the program's check, and logs why it fails."""
 
     check: Callable[[], Any]
-    """Fails if it returns False, raises, or takes over `seconds`. Runs in a thread unless async."""
+    """Fails if it returns False, raises, or exceeds `seconds`. Runs in a thread unless async."""
     seconds: float = attrs.field(validator=attrs.validators.gt(0))
-    """The time between two checks."""
     _threads: trio.CapacityLimiter = attrs.field(factory=lambda: trio.CapacityLimiter(1))
     """A check that hangs occupies one thread at most."""
     _told: str = attrs.field(default="", init=False)
@@ -93,7 +90,7 @@ class HealthCheck:
 
 @define(eq=False)
 class Registration(Place):
-    """A member's znode in one session. Only its owner shows that it is ours."""
+    """A member's znode in one session. Only its ephemeral owner shows that it is ours."""
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it; raise NoNode when it is missing or another session's."""
@@ -116,7 +113,7 @@ class Member:
     def __init__(self, calls: Calls, path: str, full: str, data: bytes, taken: set[str]) -> None:
         if full in taken:
             raise RuntimeError(f"this client is {path} already")
-        calls.loop.check_use()  # a clearer error than the nursery's
+        calls.loop.check_use()  # after the client has closed, a clearer error than Trio's
         taken.add(full)
         self._members = taken
         """The full paths of all members of this client."""
@@ -197,7 +194,7 @@ class Member:
 
     def _demand_block(self) -> None:
         if self.failure is not None:
-            raise self.failure.with_traceback(None)  # or it would grow with each call
+            raise self.failure.with_traceback(None)  # or the traceback would grow with each call
         if self._stopped.is_set():
             raise LockLost(self.path, self.token, BLOCK_ENDED)
 
@@ -256,7 +253,7 @@ class Member:
                         self._full, self._data, CreateFlag.EPHEMERAL, session=session
                     )
                 elif stat is None or stat.ephemeral_owner != session.id or self._is_out:
-                    self.token = 0  # the member is out, or the znode is another session's
+                    self.token = 0  # the health check fails, or the znode is another session's
                     if stat is None or stat.ephemeral_owner not in self._sessions:
                         return False
                     await self._calls.delete(self._full, stat.version, session)

@@ -1,7 +1,7 @@
 """Transactions for recipes.
 
-Unlike `Transaction`, they take the servers' paths, can be pinned to a session, and report which
-write failed, so that a recipe can decide what to do next.
+Unlike `Transaction`, they take full paths (with the chroot), can be restricted to one session, and
+report which write failed, so that a recipe can decide what to do next.
 """
 
 from typing import Any

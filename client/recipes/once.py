@@ -1,6 +1,7 @@
 """Writes that are applied exactly once, even if their replies are lost.
 
-Each operation creates a mark, `FOLDER/op-MARKER`. The folder is a znode of the recipe.
+Each operation creates a *mark*, the znode `FOLDER/op-MARKER`, as its idempotency key. MARKER is a
+random id, and FOLDER a znode of the recipe.
 
 1. The mark is created in the same multi as the operation's writes. It exists exactly if they were
    applied.
@@ -11,10 +12,10 @@ Each operation creates a mark, `FOLDER/op-MARKER`. The folder is a znode of the 
    the folder, the outcome is unknown.
 
 Limits: an operation costs two writes; the caller does not wait for the second. A client that dies
-or loses its connection between them leaves its mark. Once a folder has 100 children, a mark that is
-an hour old is rewritten, and it is deleted an hour after that. Both hours are by the servers'
-clock: even if that jumps ahead, one of them has really passed. An operation that has been in doubt
-for half an hour therefore raises OutcomeUnknown, and does not trust a missing mark.
+or loses its connection between them leaves its mark. Once a folder has 100 children, clients remove
+such marks in two steps: they rewrite a mark that is an hour old, and delete it an hour later. So
+one jump of the servers' clock cannot remove a mark that is less than an hour old. To be safe, an
+operation that finds no mark after half an hour raises OutcomeUnknown.
 """
 
 from contextlib import suppress
@@ -37,11 +38,7 @@ from coord.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
 T = TypeVar("T")
 
 PREFIX = "op-"
-"""The prefix of a mark's name."""
-
 MARKS_MAX = 100
-"""A folder with this many children is searched for old marks."""
-
 MARK_SECONDS_MAX = 3600.0
 """A mark that was not written for longer counts as abandoned."""
 
@@ -55,7 +52,7 @@ class Done:
     """An operation that was applied."""
 
     note: bytes
-    """The note of the attempt that was applied."""
+    """The data that the successful attempt stored in the mark."""
     time_ms: int
     """Its time by the servers' clock; 0 if unknown, because none of the writes was a set."""
     results: tuple[MultiResult, ...] = ()
@@ -99,13 +96,14 @@ class Operation:
             is_retried = True
             raise
         finally:
-            if not is_retried:  # the delete goes behind all earlier requests; nobody waits for it
+            # Rule 3. The delete is ordered after all attempts, and is not awaited.
+            if not is_retried:
                 self.calls.loop.post(OpCode.DELETE, DeleteRequest(self.mark, -1))
 
     async def replace(self, stat: Stat, value: T, data: bytes, *guards: MultiOperation) -> T:
-        """Attempt to write a value's data to the folder, conditional on the Stat's version.
+        """Attempt to set the folder's data, if the folder still has the version in `stat`.
 
-        Return the value that was written, which may be that of an earlier attempt.
+        Return the `value` passed to the attempt that was applied, which may be an earlier one.
         """
         write = multi.set_data(self.folder, data, stat.version)
         self._values.append(value)

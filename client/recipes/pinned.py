@@ -1,7 +1,8 @@
-"""The requests behind `held.client`: pinned to the session of a hold, and guarded by its znode.
+"""The requests behind `held.client`, which work only while a lock or another hold lasts.
 
-Each write travels in a multi behind the checks of the guard. The servers therefore apply the write
-while the hold lasts, or not at all.
+They are *pinned*: sent in the holder's session only, never in a later one. Each write travels in a
+multi that begins with the *guard*, a check that the holder's znode exists. The servers therefore
+apply the write while the hold lasts, or not at all.
 """
 
 from collections.abc import Callable, Sequence

@@ -44,11 +44,13 @@ _ZOOKEEPERS_LAST = (1 << 31) - 1
 
 
 class Displaced(Exception):  # noqa: N818  (nobody's error)
-    """Somebody else has deleted our znode: join again, at the end."""
+    """Somebody else has deleted our znode. The caller joins the queue again, at the end."""
 
 
 def blocker(contenders: Sequence[Contender], own: Contender, base: str | None) -> Contender | None:
-    """Return the contender that `own` waits for; None if `own` holds. `contenders` are sorted.
+    """Return the contender that `own` waits for; None if `own` has the lock.
+
+    contenders: sorted.
 
     base: the name of the znode that an upgrading reader has already.
     """
@@ -80,10 +82,10 @@ class Queue(Acquirer):
     """The data of our znodes, which tell others who we are."""
     kind: Kind = "write"
     base: Place | None = None
-    """The place that an upgrading reader has already."""
+    """For an upgrade: the znode of the read lock."""
 
     async def acquire(self, *, wait: bool) -> Place:
-        """Join and wait for our turn. Without `wait`, look first: a failed try costs no write."""
+        """Join and wait for the lock. Without `wait`, list first: a failed try costs no write."""
         if self.base is not None:
             return await self._acquire(wait=wait)
         turn = await self.lines.take(self.parent, alone=self.kind == "write", wait=wait)
@@ -128,7 +130,6 @@ class Queue(Acquirer):
     def _blocker(
         self, contenders: Sequence[Contender], own: Contender, *, wait: bool
     ) -> Contender | None:
-        """Return the contender to wait for, if any; without `wait`, raise WouldBlock instead."""
         before = blocker(contenders, own, None if self.base is None else self.base.name)
         if before is not None and not wait:
             raise trio.WouldBlock(f"{self.calls.user_path(self.parent)} is held by somebody else")
@@ -149,7 +150,8 @@ class Queue(Acquirer):
                 names = await self.calls.names(self.parent, place.session)
                 contenders = self.layout.contenders(names)
             if any(path.rpartition("/")[2] not in names for path in place.paths):
-                raise Displaced  # also for a missing alias: its library would let others pass us
+                # Also if only an alias is gone: the znode by which kazoo or Curator sees us.
+                raise Displaced
             if not have_order(contenders):
                 path = self.calls.user_path(self.parent)
                 raise ValueError(
@@ -176,7 +178,7 @@ async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> N
 
 
 async def create(calls: Calls, place: Place, requests: Sequence[CreateRequest]) -> tuple[str, Stat]:
-    """Create a znode and its aliases atomically; return the znode's path and Stat."""
+    """Create a znode and its aliases for other libraries atomically; return its path and Stat."""
     session = place.session
     if len(requests) == 1:
         reply = await calls.write(OpCode.CREATE2, requests[0], session)

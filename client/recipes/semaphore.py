@@ -1,18 +1,20 @@
-"""Semaphores: at most `limit` clients hold a permit at once.
+"""Semaphores: at most `limit` clients hold a permit, an ephemeral znode, at once.
 
-Clients pass one by one through a fair lock, the door. The client in the door waits until there are
-fewer permits than the limit, creates its own, and leaves the door. So only one client watches the
-permits, however many wait. It takes a free permit at once, and respects a lowered limit.
+Clients pass one by one through a fair lock, the *door*. The client that holds the door waits until
+there are fewer permits than the limit, creates its own, and releases the door. So only one client
+watches the permits, however many wait. It takes a free permit at once, and respects a lowered
+limit.
 
 The transaction that creates a permit has two checks. It checks the client's znode in the door, so a
-client that has lost its place creates no permit. And it checks the version of the limit, so a new
+client that has lost the door creates no permit. And it checks the version of the limit, so a new
 limit counts from the moment when it is set.
 
-kazoo counts the children of the semaphore's path. It finds the parents of the door and of the
-permits, and an alias for each permit. It therefore counts too many, and never exceeds the limit
-beside our permits. We do not count kazoo's permits: we raise ValueError while kazoo holds or waits
-for one. One client of ours may be past that check already; kazoo's overcount leaves room for it. We
-refuse to run beside Curator too, but Curator counts elsewhere and is not kept out.
+Other libraries may use the same path. kazoo takes every child of the path for a permit. We create
+one such child, an alias, for each of our permits, and the parents of the door and of the permits
+are children too. So kazoo counts too many, and never exceeds the limit. We do not count kazoo's
+permits: we raise ValueError while kazoo holds or waits for one. One client of ours may have passed
+that check just before; kazoo's overcount leaves room for its permit. We also raise ValueError if we
+find Curator's permits, but Curator does not see ours and may exceed the limit.
 """
 
 from contextlib import suppress
@@ -42,7 +44,6 @@ class Semaphore(Acquirer):
 
     door: Queue
     permits: str
-    """The parent of the permits."""
     layout: SemaphoreLayout
     limit_path: str | None
     """The znode with the limit; None if each client passes its own."""
@@ -63,7 +64,6 @@ class Semaphore(Acquirer):
                 await self.door.release(entry)
 
     async def _enter(self, entry: Place, *, wait: bool) -> Place:
-        """Wait in the door until there is room, and take a permit."""
         session = entry.session
         with WatchSet(self.calls.watches) as watched:
             while (version := await self._version_with_room(session, watched)) is None:
@@ -76,7 +76,8 @@ class Semaphore(Acquirer):
         place = Place(session, self.permits, marker, aliases=aliases)
         async with self._attempt(place):
             await self._take(place, entry, version)
-            await self.door.release(entry)  # this takes time, so it must precede the proof
+            # Here, not later: `_attempt` ends by checking the session, and no wait may follow.
+            await self.door.release(entry)
         return place
 
     async def _refuse_if_full(self) -> None:

@@ -1,16 +1,17 @@
-"""Deletes strays: the znodes that go-zookeeper's Lock leaves behind in a queue of our layout.
+"""Deletes strays: the znodes that go-zookeeper's Lock ("Go") leaves in the queue of a coord lock.
 
-That Lock creates its znode, lists the queue, and returns an error because it cannot parse our
-names. Its znode stays until its session ends, and blocks everybody. The Lock never checks its own
-znode: if we just deleted that, a late listing could let the Lock in unseen.
+Go creates its znode, lists the queue, and returns an error because it cannot parse our names. Its
+znode stays until its session ends, and blocks everybody. Just deleting that znode is unsafe: Go
+never checks that its znode exists. If it listed the queue only after our znodes had gone, it would
+take the lock, and nobody would see that.
 
-So we delete strays only behind a guard znode: a persistent child that Go cannot parse either. A
-contender creates the guard while its own znode exists, so every listing by Go fails from the
-contender's arrival on. The first znode in the queue may hold the lock already. No later znode of
-Go's ever will, and the guard records that number for later contenders.
+So we first create the *guard*: a persistent child that Go cannot parse either. A contender (one of
+our clients in the queue) creates the guard while its own znode exists, so every listing by Go fails
+from the contender's arrival on. The first znode in the queue may hold the lock already, so it is
+spared. The guard records the sequence number from which on no znode of Go's can hold the lock.
 
-The guard is deleted `QUIET_MS` after the last moment at which a Go program whose znode was deleted
-could be woken to list the queue.
+A Go program whose znode was deleted may still wait for an earlier znode, and then lists the queue
+again. The guard is deleted `QUIET_MS` after the last moment at which such a wait could end.
 """
 
 from contextlib import suppress
@@ -45,17 +46,13 @@ QUIET_MS = 600_000
 """A Go program that is suspended for this long has lost its session, and with it any lock."""
 
 PAUSE_SECONDS = 0.1
-"""A holder lists a changing queue at most this often."""
-
 SHORT_HOLD_SECONDS = 1.0
-"""A holder begins to watch its heir after this long, so that a shorter hold costs no request."""
+"""A holder waits this long before it watches `_heir`, so that a shorter hold costs no request."""
 
 AT_ONCE = 500
 """The most strays that one transaction deletes."""
 
 SESSIONS_MAX = 32
-"""The most sessions of Go programs that a guard remembers."""
-
 _log = LibraryLog("recipes.strays")
 
 
@@ -84,7 +81,7 @@ class GoGuard:
 
 @define(eq=False)
 class Sweeping(Place):
-    """A contender that deletes strays whenever it lists the queue."""
+    """A contender that sweeps, that is, deletes strays, whenever it lists the queue."""
 
     layout: Layout = attrs.field(kw_only=True)
     changes: Waiter = attrs.field(kw_only=True)
@@ -92,7 +89,7 @@ class Sweeping(Place):
     _is_swept: bool = attrs.field(default=False, init=False)
     """Whether the latest `look` ran to its end."""
     _heir: str | None = attrs.field(default=None, init=False)
-    """The next contender that sweeps. While it exists, new strays are left to it."""
+    """The next contender behind us that sweeps. While it exists, we leave new strays to it."""
 
     async def look(self, calls: Calls) -> tuple[list[str], list[Contender]]:
         """List and sweep the queue; return all names, and the remaining contenders in order."""
@@ -172,7 +169,8 @@ class Sweeping(Place):
                 guard = GoGuard(**json.loads(found.data))
         head = LOCKS["zk"].contenders(names)[0].name
         guard, strays = await self._strays(calls, queue, guard, head)
-        strays = strays[-AT_ONCE:]  # from the end, because the head may be a stray
+        # The last ones first: `head` may be a stray, and must exist for the check below.
+        strays = strays[-AT_ONCE:]
         first = next(each.name for each in queue if each.name not in strays)
         is_first = self._path(first) == self.path
         if not strays and (found is None or not is_first):
@@ -202,10 +200,10 @@ class Sweeping(Place):
     ) -> tuple[GoGuard, list[str]]:
         """Return the updated guard, and the strays in order.
 
-        Released clients with the layout "zk" ignore the guard, and some names may be theirs or
-        Go's. `head` is the first contender that those clients see. None of them holds the lock
-        behind it, and they rejoin if their znode is deleted. The head itself is a stray only if its
-        name or its session is Go's.
+        Older coord clients with the layout "zk" ignore the guard, and their names can look like
+        Go's. `head` is the first contender that they see. Behind it none of them holds the lock,
+        and they rejoin if their znode is deleted, so deleting is safe. The head may be such a
+        client with the lock, so it is a stray only if its name or session is surely Go's.
         """
         late = [each.name for each in queue if each.number >= guard.first and may_be_go(each.name)]
         sure = next(filter(is_surely_go, reversed(late)), None)

@@ -1,16 +1,16 @@
 """A shared value and a shared counter. Each change is applied exactly once.
 
-`PATH` holds the value. `PATH/op-MARKER` marks a change whose outcome is not known yet: see `once`.
-A counter's value is an integer in decimal digits, or 0 while it is empty. kazoo's Counter uses the
-same `PATH`, without marks.
+`PATH` holds the value. A counter's value is an integer in decimal digits, or 0 while it is empty.
+kazoo's Counter can use the same `PATH`.
 
 1. A change is conditional on the version that it read.
-2. If the reply is lost, the mark shows whether the change was applied.
+2. The same multi creates a child `PATH/op-MARKER` with a random name. If the reply is lost, that
+   child shows whether the change was applied: see `once`.
 3. One client's changes to one value take turns, so that they do not conflict.
 
 Limits: a change that meets a conflict is retried, so its cost grows with the number of clients that
 change the value at once: expect a few hundred changes per second. If the znode is deleted while a
-change is in doubt, the change raises OutcomeUnknown.
+change's reply is lost, the change raises OutcomeUnknown.
 """
 
 from collections.abc import Callable
@@ -89,7 +89,8 @@ class Value:
             while True:
                 znode = await self._calls.get_or_create(self._path)
                 after = change(znode.data)
-                if isawaitable(after):  # it runs in another thread, or another loop
+                # the blocking and asyncio clients run `change` in the caller's thread
+                if isawaitable(after):
                     after = await after
                 if after is None:
                     return None

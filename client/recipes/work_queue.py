@@ -1,10 +1,11 @@
 """A work queue: each entry is put once, and claimed by one worker at a time.
 
-The children of the queue's znode:
+The children of the queue's znode, where a marker is a random id:
+
     entries/BUCKET/ID-NUMBER   an entry; its version counts its claims
     taken/ID-NUMBER            a claim; ephemeral, with the claim's marker as data
     dead/BUCKET/ID-NUMBER      an entry that was claimed too often and never finished
-    marks/op-MARKER            a put or a `finish` whose outcome is not known yet: see `once`
+    marks/op-MARKER            shows after a lost reply that a put or `finish` was applied (`once`)
 
 1. A bucket takes BUCKET_ENTRIES entries, so that its names always fit into a packet. Then the next
    bucket is created. The newest bucket is never deleted, so bucket numbers only grow.
@@ -15,10 +16,10 @@ The children of the queue's znode:
    worker's claim.
 4. An unfinished claim ends with its block or its session, and the entry is free again. An entry
    that has used up its attempts moves to `dead`.
-5. kazoo never takes one of our znodes for an entry. Its Queue takes the first child, `dead`, and
-   cannot delete it, because `dead` always has a bucket. Its LockingQueue takes the buckets for
-   entries that are claimed, because `taken/BUCKET` is created before the bucket. We raise
-   ValueError if kazoo has entries of its own in the queue.
+5. kazoo's queues at the same path consume none of our znodes. Its Queue tries the first child,
+   `dead`, and cannot delete it, because `dead` always has a bucket. Its LockingQueue sees each
+   bucket as an entry that is claimed already, because we create `taken/BUCKET` before the bucket.
+   We raise ValueError if kazoo has entries of its own in the queue.
 
 Limits: this is no message broker. Each put and each released claim wakes all waiting workers, which
 read again. That suits dozens of workers and hundreds of entries per second, not more. The oldest
@@ -68,13 +69,11 @@ from coord.wire.requests import CheckRequest, DeleteRequest, ErrorReply, SetData
 _log = LibraryLog("recipes.work_queue")
 
 ATTEMPTS = 5
-"""How often an entry is claimed before it is dead."""
-
 BUCKET_ENTRIES = 1000
 """The entries per bucket: 50 kB of names, where a packet holds a megabyte."""
 
 SWEEP_EVERY = 100
-"""A client sweeps abandoned marks once in this many puts."""
+"""A client deletes abandoned children of `marks` once in this many puts."""
 
 TRIES_MAX = 8
 """A worker lists a bucket again after it has lost the race for this many entries."""
@@ -108,7 +107,6 @@ class Claimed(SharedName):
 
     bucket: str = attrs.field(kw_only=True)
     entry: str = attrs.field(kw_only=True)
-    """The path of the entry."""
     data: bytes = attrs.field(kw_only=True)
     attempt: int = attrs.field(kw_only=True)
     """How often it was claimed, this claim included. This is the entry's version."""
@@ -196,7 +194,7 @@ class Claim(Held):
         if self._is_finished:
             raise RuntimeError(f"the entry {self.id} is finished already")
         self._is_finishing = True
-        self._watching.cancel()  # we delete the znode ourselves now
+        self._watching.cancel()  # our own delete must not count as a loss of the claim
         try:
             results = await (self._end_with(writes) if writes else self._end())
         except BaseException as error:
@@ -210,7 +208,7 @@ class Claim(Held):
         return results
 
     async def _end(self) -> tuple[MultiResult, ...]:
-        """Delete the entry. After a lost reply it is enough that entry and claim are gone."""
+        """Delete the entry. After a lost reply, assume success if entry and claim are both gone."""
         claimed, session = self._place, self.session
         while True:
             try:
@@ -271,7 +269,7 @@ class _Finishing(Calls):
         session: Session | None = None,  # noqa: ARG002  (that of the claim)
         decode: Decode | None = None,  # noqa: ARG002  (a transaction takes the record)
     ) -> Any:
-        """Send the writes, and answer as a server would without the deletes."""
+        """Send the writes with the deletes; return a reply that has only the writes' results."""
         assert opcode == OpCode.MULTI
         self.claim._demand_block()  # noqa: SLF001
         operations: MultiRequest = request
@@ -289,7 +287,6 @@ class Claims(Acquirer):
 
     root: str
     attempts: int
-    """How often an entry may be claimed."""
     full: Paths
 
     def refuse_kazoos(self, names: list[str]) -> None:
@@ -336,7 +333,6 @@ class Claims(Acquirer):
                 await watched.wait()
 
     async def _look(self, session: Session, watched: WatchSet) -> Claimed | None:
-        """Claim an entry; return None if all entries are taken."""
         while True:
             watched.begin()
             try:
@@ -436,7 +432,7 @@ class Claims(Acquirer):
         failed.raise_unless(NodeExists, NoNode, BadVersion)
 
     async def _bury(self, session: Session, bucket: str, name: str, znode: Znode) -> None:
-        """Move an entry to `dead` whose last claim ended without doing so."""
+        """Move an entry to `dead`, because the worker of its last attempt has not."""
         taken, folder = f"{self.root}/taken/{name}", f"{self.root}/dead/{bucket}"
         await self.calls.ensure(folder)
         try:
@@ -562,7 +558,7 @@ class WorkQueue:
             self._claims.refuse_kazoos(buckets)
             number = int(buckets[-1]) if buckets else 0
             stat = await self._calls.exists(f"{entries}/{buckets[-1]}") if buckets else None
-            # Count the entries that it ever had: its cversion counts creations and deletions.
+            # cversion counts creations and deletions, so this is how many entries it ever had.
             if stat is not None and (stat.cversion + stat.num_children) // 2 < self._bucket_entries:
                 return f"{entries}/{buckets[-1]}"
             await self._calls.ensure(f"{self._root}/taken/{number + 1:010d}")  # rule 5

@@ -13,7 +13,7 @@ from trio._core import _run as trio_run
 
 @contextmanager
 def decided_by(seed: int) -> Iterator[random.Random]:
-    """Seed all three while a block runs, and yield the ensemble's generator.
+    """Seed Trio and `random` while a block runs, and yield a generator for the ensemble.
 
     The states of `random` and of Trio's scheduler are restored at the end.
     """

@@ -1,4 +1,7 @@
-"""The kit's network: its delays, the faults of single requests, and both ends of a connection."""
+"""The network of the test kit, between clients and replicas in memory.
+
+It delays messages, and injects the faults that a test has planned for single requests (`Mishap`).
+"""
 
 import errno
 import logging
@@ -20,7 +23,7 @@ from coord.wire.numbers import OpCode
 LOG = LibraryLog("testing")
 
 ANY_LENGTH = (1 << 31) - 1
-"""The replica enforces the limit of a frame's length."""
+"""No limit here: the replica itself refuses requests that are too long."""
 
 Kind = Literal["drop reply", "drop request", "ignore", "refuse"]
 """Dropping a reply or a request breaks the connection; the other two leave it open."""
@@ -37,7 +40,7 @@ UNASKED = frozenset(
         OpCode.REMOVE_WATCHES,
     }
 )
-"""Requests that a client sends by itself. Only a mishap that names their op code meets them."""
+"""Requests that a client sends by itself. A mishap hits them only if it names their op code."""
 
 
 @attrs.frozen(eq=False)
@@ -50,7 +53,6 @@ class Mishap:
     opcode: OpCode | None
     """None: any request but those in `UNASKED`."""
     error: int = 0
-    """The error code with which `refuse` answers."""
     happened: trio.Event = attrs.field(factory=trio.Event)
 
     def meets(self, dialer: object, opcode: int) -> bool:
@@ -171,7 +173,7 @@ class Dialer:
 
 
 class KitConnection(ConnectionEnd):
-    """The replica's end of a connection. Mishaps meet requests and replies here."""
+    """The replica's end of a connection. It injects the mishaps into requests and replies."""
 
     def __init__(
         self, process: MemoryProcess, dialer: Dialer, address: str, stream: ClientStream
@@ -185,7 +187,8 @@ class KitConnection(ConnectionEnd):
         self._is_greeted = self._is_over = False
         self._doomed: dict[int, Mishap] = {}
         """The replies that will be lost, by xid."""
-        process.connections[address] = self  # it can break before it is accepted
+        # at once, so that a test can break it before `accept` runs
+        process.connections[address] = self
         process.input(self.accept)
 
     def _arrived(self, data: bytes | None) -> None:

@@ -1,4 +1,4 @@
-"""The virtual world of `coord.virtual` on Trio's clock.
+"""Runs the in-memory replicas of `coord.virtual` on Trio's clock.
 
 One Trio task runs all replicas. It handles everything that is due before time goes on. So without
 latency a request is answered, and applied on all replicas, at the moment when it is sent.
@@ -41,7 +41,7 @@ class Loop(Timeline):
         self._input.set()
 
     def schedule_round(self, replica: int, run: Callable[[], None]) -> None:
-        """Run a round when no event is due; of several replicas, the lowest id runs first."""
+        """Run one pass of a replica's loop, a round, once no event is due; lowest id first."""
         self._due[replica] = run
         self._input.set()
 
@@ -59,7 +59,7 @@ class Loop(Timeline):
         self._waiting.unpark_all()
 
     async def keep_pumping(self) -> None:
-        """Pump until cancelled."""
+        """Call `pump` whenever something is due, until cancelled."""
         while True:
             self.pump()
             self._input = trio.Event()

@@ -4,7 +4,7 @@ Load it in the topmost conftest.py; it needs no other plugin, and no setting:
 
     pytest_plugins = ["coord.client.testing.pytest_plugin"]
 
-The test says for which kind of program it is:
+The form of the test selects the client's flavour:
 
     async def test_it(servers):     # with Trio, on a clock that jumps
 
@@ -16,17 +16,17 @@ The test says for which kind of program it is:
 
     def test_it(servers):           # without either, as `client.blocking`: in real time
 
-Where pytest-trio or pytest-asyncio is installed, it runs its own, as anyio does, and async fixtures
-can have `servers`, too. With pytest-trio there may be a fixture with other replicas, latency or
-quorums:
+If pytest-trio, pytest-asyncio or anyio is installed, that plugin runs the tests of its kind, and
+async fixtures can use `servers` too. With pytest-trio you can override the fixture, for other
+replicas, latency or quorums:
 
     @pytest.fixture
     async def servers(autojump_clock):
         async with client.testing.ensemble(replicas=5, latency=0.002) as servers:
             yield servers
 
-A test that has `autojump_clock` through its fixtures only runs on it, too; pytest-trio alone asks
-for it among the test's own arguments.
+A test runs on the `autojump_clock` even if only one of its fixtures asks for it. Without this
+plugin, pytest-trio looks for a clock only among the test's own arguments.
 
 `pytest --ensemble-seed 7` runs the same tests with other elections, delays and orders of tasks.
 """
@@ -46,7 +46,7 @@ import trio.testing
 from coord.client.testing.servers import Ensemble, ensemble
 
 PATIENCE_SECONDS = 300.0
-"""On the autojump clock, so a test that hangs fails within moments."""
+"""A test's time limit. The autojump clock skips waits, so a Trio test that hangs fails at once."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -164,7 +164,8 @@ def _place(error: BaseException, path: str) -> str:
 @pytest.fixture
 def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
     """Three replicas in memory, in the flavour of the test."""
-    if "anyio_backend" in request.fixturenames:  # an autouse fixture may come before it
+    # An autouse fixture may ask for `servers` before pytest has set up `anyio_backend`.
+    if "anyio_backend" in request.fixturenames:
         request.node.funcargs["anyio_backend"] = request.getfixturevalue("anyio_backend")
     if not _is_for_trio(request.node):
         from coord.client.asyncio_tasks import ASYNCIO
@@ -180,7 +181,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
             request.node.funcargs.setdefault("autojump_clock", clock)
         yield request.getfixturevalue("servers_for_trio")
     else:
-        yield None  # `pytest_pyfunc_call` starts them inside Trio
+        yield None  # `pytest_pyfunc_call` starts the ensemble inside Trio
 
 
 @pytest.fixture

@@ -148,7 +148,6 @@ class Ensemble:
 
     @property
     def _serving_leader(self) -> MemoryProcess | None:
-        """The leader, if its lease holds."""
         leader = self.leader
         process = None if leader is None else self._world.running[leader]
         return process if process is not None and process.serves else None
@@ -220,7 +219,7 @@ class Ensemble:
             await self._loop.until(partial(self._is_over, session_id, known.attachment))
 
     def _is_over(self, session_id: int, attachment: int) -> bool:
-        """Whether a session has ended, or was attached anew."""
+        """Whether a session has ended, or its client has reconnected, which voids the expiry."""
         leader = self._serving_leader
         if leader is None:
             return False
@@ -382,7 +381,8 @@ async def ensemble(
         servers = Ensemble(replicas, chance, latency, quorums)
         try:
             async with trio.open_nursery() as nursery:
-                with trio.CancelScope(shield=True):  # takes no time, as in `connect`
+                # starting does not wait, so the shield delays no cancellation
+                with trio.CancelScope(shield=True):
                     scope = await nursery.start(servers.keep_running)
                 try:
                     for replica in servers.replicas:

@@ -1,4 +1,4 @@
-"""Completes the authors of a history from the audit logs of the replicas."""
+"""Adds to a znode's history the user and address behind each change, from replicas' audit logs."""
 
 import gzip
 import json
@@ -14,7 +14,7 @@ from coord.history.reading import ZnodeHistory
 
 
 def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
-    """Return a history whose users and addresses are those in these logs; raises OSError."""
+    """Return the history with the authors that these logs name; raises OSError."""
     changes = (each for each in history.events if isinstance(each, ZnodeChange))
     wanted = {(each.zxid, each.author.session) for each in changes if each.author}
     authors = {
@@ -33,7 +33,7 @@ def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
 
 
 def _authors_in(log: Path) -> Iterator[tuple[int, Author]]:
-    """Go through the audit lines of a log, which may be compressed or have syslog's prefixes."""
+    """Yield the zxid and author of each audit line. The log may be gzipped or come from syslog."""
     opened = gzip.open if log.suffix == ".gz" else open
     cut_off = suppress(EOFError, zlib.error)
     with opened(log, "rt", encoding="utf-8", errors="replace") as lines, cut_off:

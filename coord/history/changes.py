@@ -32,7 +32,7 @@ class ZnodeVersion:
     """One version of a znode."""
 
     data: bytes
-    """Empty for null, too."""
+    """Empty also if the data is null."""
     version: int
     czxid: int
     mzxid: int
@@ -91,19 +91,19 @@ class ZnodeChange:
     path: str
     action: Action
     time_ms: int
-    """By the leader's clock. MISSING has the time and the zxid of the backup."""
+    """By the leader's clock. For `Action.MISSING`, the time and the zxid are the backup's."""
     zxid: int
     before: ZnodeVersion | None
     """None: the znode did not exist, or the history begins here."""
     after: ZnodeVersion | None
     """None: the znode is gone."""
     author: Author | None = None
-    """None: the ensemble did it, or the folder does not have the write."""
+    """None: the ensemble did it by itself, or the write is missing from the backup folder."""
 
 
 @frozen
 class Gap:
-    """A time whose writes the folder does not have."""
+    """A period whose writes are missing from the backup folder."""
 
     since_ms: int | None
     """None: all time before `until_ms`."""

@@ -1,8 +1,11 @@
-"""Reads the history of a znode or a subtree from the folder of a follower, which may be running.
+"""Reads the history of a znode or a subtree from the folder of `coord backup --follow`.
 
-history = read_history(Path("/backups/coord"), "/app/config")
-for event in history.events: ...
-history.version(3).data
+That command, the *follower*, stores backups and the log entries after each, and may be running. The
+reader replays those entries on the backup, but only the writes that concern the path: its *scope*.
+
+    history = read_history(Path("/backups/coord"), "/app/config")
+    for event in history.events: ...
+    history.version(3).data
 """
 
 import os
@@ -29,12 +32,11 @@ QUICK_PASSES_MAX: Final = 3
 """If the scope still grows after so many passes over the log, the next pass skips nothing."""
 _RECORD_HEAD_BYTES: Final = 40
 _TOLD_EVERY: Final = 4096
-"""Entries between two reports of progress."""
 ANY_TIME: Final = WantedState()
 
 
 class NoSuchVersion(LookupError):  # noqa: N818 - says what is wrong
-    """A history has no such version, or several; one sentence."""
+    """A history has no such version, or several."""
 
 
 @frozen
@@ -43,9 +45,8 @@ class ZnodeHistory:
 
     path: str
     events: list[ZnodeChange | Gap]
-    """In the order of the log."""
     latest: ZnodeVersion | None
-    """The znode at the end of the folder; None if it does not exist there."""
+    """The znode after the folder's last entry; None if it does not exist then."""
 
     def version(self, number: int | None = None, *, zxid: int | None = None) -> ZnodeVersion:
         """Return the version with this number, or the one that this zxid wrote."""
@@ -103,7 +104,7 @@ def _is_within(event: ZnodeChange | Gap, since: WantedState, until: WantedState)
 
 
 class FolderReader:
-    """Goes through a folder: a backup, the log behind it up to a gap, the next backup."""
+    """Replays a folder: a backup, the entries after it up to a gap, then the next backup."""
 
     def __init__(
         self, files: ArchiveFiles, path: bytes, advance: Advance, *, is_recursive: bool
@@ -120,7 +121,7 @@ class FolderReader:
         for backup in self._backups_from(since):
             summary = backup.summary
             if summary.ensemble == ensemble and backup.position.index <= index:
-                continue  # the log has led past it
+                continue  # the entries replayed so far include all of this backup
             try:
                 found, recorder, trail = self._replay(backup)
             except BackupError as error:
@@ -142,7 +143,7 @@ class FolderReader:
             yield Gap(time_ms, None, faults[0])
 
     def _backups_from(self, since: WantedState) -> list[KeptBackup]:
-        """Leave out the backups that a later one makes needless."""
+        """Return the backups from the newest one before `since` on."""
         backups = list(self._files.backups.values())
         if since.time_ms is None and len({each.summary.ensemble for each in backups}) > 1:
             return backups  # the zxids of two ensembles may overlap
@@ -154,7 +155,7 @@ class FolderReader:
         return backups[max(older, default=0) :]
 
     def _replay(self, backup: KeptBackup) -> tuple[Znodes, ChangeRecorder, Trail]:
-        """Return the znodes in a backup, and the pass over the log behind it."""
+        """Return the backup's znodes, the changes after it, and where its entries ended."""
         scope = ReplayScope(self._path, is_recursive=self._is_recursive)
         scratch = Path(os.environ.get("TMPDIR") or SCRATCH)
         try:
@@ -177,7 +178,7 @@ class FolderReader:
     def _read_log(self, backup: KeptBackup, recorder: ChangeRecorder, scope: ReplayScope) -> Trail:
         trail, done, total = Trail(self._files, backup), 0, 0
         for number in self._files.logs:
-            with suppress(OSError):  # the trail reports it
+            with suppress(OSError):  # `trail.loss()` reports an unreadable file
                 if number >= backup.number:
                     total += self._files.path(number, "log").stat().st_size
         for entry in trail:
@@ -186,11 +187,11 @@ class FolderReader:
             if not entry.index % _TOLD_EVERY:
                 self._advance(done >> 10, max(done, total) >> 10)
                 if scope.is_stale and scope.is_whole:
-                    break  # the scope cannot grow any more
+                    break  # another pass, without skipping, follows anyway
         return trail
 
     def _differences(self, found: Znodes, backup: KeptBackup) -> list[ZnodeChange]:
-        """Return how a backup differs from the znodes before the gap."""
+        """Return how a backup differs from the znodes as they were before the gap."""
         summary, known = backup.summary, self.states
         changed = [
             ZnodeChange(path.decode(), Action.FOUND, new.mtime_ms, new.mzxid, known.get(path), new)

@@ -1,9 +1,13 @@
-"""One pass over the log behind a backup: applies the writes of a scope, and records the changes.
+"""Replays the log entries after a backup, and records how the znodes in question change.
 
-The state machine gets each write that matters as an entry of its own. Writes on sessions always
-matter. Unless the scope is whole, the machine has no budget (`coord.operations.slices`): the budget
-of an entry depends on skipped writes. Where the ensemble ran out of budget its log has a SWEEP or a
-COUNTED; one that concerns the scope makes the scope whole.
+The recorder skips writes that cannot affect those znodes; the *scope* (`ReplayScope`) says which.
+It gives each other write, and every write on a session, to the state machine as an entry of its
+own.
+
+A replica limits the work of one entry by a *budget*. It finishes larger jobs in later writes: SWEEP
+deletes more ephemeral znodes of an ended session, and COUNTED completes the usage of a quota.
+Skipped writes would have used some budget, so a pass that skips runs without one. If a SWEEP or
+COUNTED concerns the scope, the budget did matter, and the log is replayed again without skipping.
 """
 
 from typing import Final
@@ -36,16 +40,16 @@ _SESSION_ENDS: Final[dict[int, Action]] = {
     Internal.SWEEP: Action.SESSION_ENDED,
 }
 _NO_REPLICA: Final = 0
-"""The origin of the entries that the machine gets."""
+"""The replica id under which the recorder resubmits writes; no real replica has it."""
 Znodes = dict[bytes, ZnodeVersion]
 
 
 class WriteOutcome(Audience):
-    """Hears what one write did."""
+    """Collects the events and the error of one write from the state machine."""
 
     def __init__(self) -> None:
         self.events: list[tuple[Action, bytes, bytes]] = []
-        """Action, path and ACL; a multi has one event for each part but its checks."""
+        """Action, path and ACL; a multi has one event for each part except its checks."""
         self.error = 0
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:  # noqa: ARG002
@@ -98,7 +102,7 @@ class ChangeRecorder:
             self._apply([], goes_on=False)  # renews the budget for the next entry
 
     def _take_bundle(self, payload: bytes, bundle: batch.Bundle) -> None:
-        """Leave out what was sent twice or after a gap: rule 3 of the state machine."""
+        """Replay one replica's writes, except repeats and those after a gap in their numbers."""
         replica, start, first, size, at, _end = bundle
         last_start, last = self._origins[replica]
         due = last + 1 if start == last_start else 1
@@ -132,7 +136,7 @@ class ChangeRecorder:
                 return all(map(scope.skips, paths))
             scope.cover(fields)
         elif (
-            opcode == OpCode.PLACE  # moves the zxid ahead, if it succeeds
+            opcode == OpCode.PLACE  # a migration's copy of a znode, which can raise the zxid
             or (opcode == Internal.SWEEP and fields[0] in self._ended)
             or (opcode == Internal.COUNTED and not scope.skips(fields[0] + b"/"))
         ):
@@ -149,7 +153,6 @@ class ChangeRecorder:
         return outcome
 
     def _note(self, outcome: WriteOutcome, write: Part, session: int, identities: bytes) -> None:
-        """Record what a write did."""
         opcode, fields = write
         events = outcome.events
         if opcode == OpCode.SET_ACL and not outcome.error:

@@ -1,17 +1,17 @@
-"""Which writes of a log must be applied to know what happened to some znodes.
+"""Which writes of a log must be replayed to know what happened to some znodes.
 
-The log holds requests, not results, so only the state machine can tell whether a write succeeded.
-A scope is a set of znodes whose writes are all applied. Other writes are skipped, which leaves
-other znodes stale. So the scope must contain every znode that an applied write depends on:
+The log holds requests, not results, so only the state machine can tell whether a write succeeded. A
+scope is a set of znodes whose writes are all applied. Other writes are skipped to save time, which
+leaves their znodes out of date. So the scope must contain all that an applied write depends on:
 
 1. A write depends on its znode and that znode's ancestors; a multi on those of all its parts.
 2. A delete depends on the subtree below its znode, which must be empty.
-3. A sequence number depends on the subtree of the parent. Any name that ends in ten digits may
-   come from one.
+3. A sequential create depends on the subtree of the parent, which decides the number. Any znode
+   whose name ends in ten digits may come from such a create.
 4. A write below a hard quota depends on the subtree that the quota counts.
 
-The scope grows as writes come. If it takes in a znode that a skipped write may have changed, it is
-stale, and the log must be read again with the larger scope.
+The scope grows during the replay. If it takes in a znode that a skipped write may have changed, the
+scope is *stale*, and the log must be replayed again with the larger scope.
 """
 
 import re
@@ -62,7 +62,7 @@ class ReplayScope:
         else:
             self._add_znode(path)
         if path.startswith(QUOTA_PATH) or (is_recursive and path == b"/zookeeper"):
-            self.take_all()  # any write may change the usage that these znodes hold
+            self.take_all()  # these znodes record the usage of quotas, which any write may change
 
     def rewind(self) -> None:
         """Begin another pass over the log."""
@@ -95,7 +95,7 @@ class ReplayScope:
             self._hard_quotas.add(path[len(QUOTA_PATH) : -len(LIMITS)])
 
     def cover(self, parts: list[Part]) -> None:
-        """Take in all that the outcome of a write depends on."""
+        """Extend the scope by all that the outcome of a write depends on."""
         for opcode, fields in parts:
             path = fields[0]
             self._add_znode(path)
@@ -129,7 +129,6 @@ class ReplayScope:
 
 
 def _upwards(path: bytes) -> Iterator[bytes]:
-    """Go through a path and its ancestors below the root."""
     while path:
         yield path
         path = path.rpartition(b"/")[0]

@@ -1,1 +1,1 @@
-"""Writes that are shown before they are made: a revert, and a folder of files as a subtree."""
+"""The writes behind `coord config` and a revert, planned first so that the user can review them."""

@@ -1,4 +1,4 @@
-"""Plans the writes that bring a subtree into line with a folder."""
+"""`coord config apply`: plans the writes that bring a subtree into line with a folder of files."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
@@ -22,11 +22,11 @@ class ApplyPlan:
     edits: list[ZnodeEdit]
     """Parents are created first and deleted last."""
     kept: list[str]
-    """The znodes that stay, or keep their data, although the folder lacks that."""
+    """The znodes, and the data of znodes, that stay although the folder does not have them."""
 
     @property
     def fingerprint(self) -> str:
-        """Differs if one of the edits does, or a znode that they replace."""
+        """A hash of the edits, and of the state of the znodes that they change."""
         told = [(e.path, e.before and writing(e.before.stat), e.after) for e in self.edits]
         return sha256(ascii(told).encode()).hexdigest()[:12]
 
@@ -85,7 +85,7 @@ async def with_parents(zk: Client, plan: ApplyPlan, root: str) -> ApplyPlan:
 
 
 async def with_acls(zk: Client, plan: ApplyPlan, acl: Sequence[Acl] | None) -> ApplyPlan:
-    """Give each new znode this ACL, or else its parent's: secrets below a closed znode stay so."""
+    """Give each new znode this ACL, or else its parent's, so that secrets stay protected."""
     acls: dict[str, Sequence[Acl]] = {}
     edits = []
     for edit in plan.edits:

@@ -1,7 +1,7 @@
 """Writes that succeed only if their znodes are still as the user has seen them.
 
 A request can demand a version, but versions begin anew in a znode that was deleted and created
-again. So each transaction is preceded by a read of the znodes' zxids.
+again. So before each transaction, the znodes' zxids are read and compared too.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,11 +15,11 @@ from coord.wire.frames import FRAME_BYTES_MAX
 
 TRANSACTION_EDITS_MAX: Final = 1000
 _PART_BYTES: Final = 64
-"""At least what a part of a multi takes beside its path, data and ACL, with the multi's frame."""
+"""An upper bound of the bytes that one operation adds to a multi, besides path, data and ACL."""
 
 
 class PublishError(Exception):
-    """Something cannot be written as it was asked for; one sentence."""
+    """Something cannot be written as the user asked. The message is one sentence for the user."""
 
 
 class ChangedMeanwhile(PublishError):  # noqa: N818 - says what is wrong
@@ -46,7 +46,7 @@ class ZnodeEdit:
 
 
 def transactions_of(edits: Sequence[ZnodeEdit], spare: int = 0) -> Iterator[Sequence[ZnodeEdit]]:
-    """Cut edits into as few transactions as possible; each request gets `spare` bytes more."""
+    """Cut edits into as few transactions as possible, with `spare` extra bytes for each edit."""
     first = size = 0
     for number, edit in enumerate(edits):
         size += edit.request_bytes + spare

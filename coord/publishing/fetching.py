@@ -1,4 +1,4 @@
-"""Plans and makes the changes that bring a folder into line with a subtree."""
+"""`coord config fetch`: brings a folder of files into line with a subtree."""
 
 import secrets
 from collections.abc import Iterable, Mapping
@@ -21,14 +21,14 @@ from coord.publishing.subtree import UNREADABLE, LiveSubtree
 
 @frozen
 class FileEdit:
-    """What happens to the file or directory of one znode; None where there is none."""
+    """What happens to the file or directory of one znode. A side is None if it does not exist."""
 
     before: LocalZnode | None
     after: LocalZnode | None
 
     @property
     def file(self) -> Path:
-        """The file that it writes or removes; the directory, if that has no data."""
+        """The file that it writes or removes; for a directory without data, the directory."""
         local = self.after or self.before
         assert local is not None, "one side exists"
         return local.place if local.data is None else local.file
@@ -83,7 +83,10 @@ def plan_fetch(
 def _without_links(
     edits: list[FileEdit], folder: Path, local: Iterable[LocalZnode]
 ) -> list[FileEdit]:
-    """Leave out the edits of links; raise PublishError unless their targets get the same data."""
+    """Drop the edits of files behind symbolic links, since nothing is written through a link.
+
+    Raise PublishError unless each link's target will have the data that the link should have.
+    """
     direct = [edit for edit in edits if not is_behind_link(edit.file, folder)]
     old = {each.file: each.data for each in local if each.data is not None}
     wanted = old | {edit.file: edit.after and edit.after.data for edit in edits}
@@ -98,7 +101,7 @@ def _without_links(
 
 
 def _places(folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree) -> dict[str, Path]:
-    """Return where each znode lies: files keep their names, and new ones collide with none."""
+    """Return the file or directory of each znode: its existing one, or an unused name."""
     places = {path: each.place for path, each in local.items()} | {live.root: folder}
     taken: dict[Path, set[str]] = {}
     for place in places.values():
@@ -113,7 +116,7 @@ def _places(folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree) ->
 
 
 def carry_out(plan: FetchPlan) -> None:
-    """Write the files; raises ChangedMeanwhile before the first if one has changed, and OSError."""
+    """Write the files; raises OSError. If a file changed since the plan, raise ChangedMeanwhile."""
     for edit in plan.edits:
         file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)
         if (file.read_bytes() if file.is_file() else None) != seen:

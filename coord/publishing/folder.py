@@ -1,11 +1,9 @@
 """A folder of files as a subtree of znodes.
 
-Rules
-
 1. A file is a znode, and its bytes are the data. A directory is a znode too; the data is in its
    file `@data`. Without that file the directory says nothing about the data.
 2. Names that begin with a dot, as `.git`, are not part of the subtree.
-3. In a name `%XX` stands for a byte of the znode's name. Only a new file gets a name from here.
+3. In a file's name, `%XX` stands for a byte of the znode's name. Existing files are never renamed.
 4. A symbolic link is read if it stays inside the folder. Nothing is ever written through one.
 """
 
@@ -33,7 +31,7 @@ _UNSAFE: Final = re.compile(
     r"|^(?=(?:con|prn|aux|nul|com\d|lpt\d)(?:\.|$)).",
     re.IGNORECASE,
 )
-"""What Windows refuses in a name, and what the rules above give another meaning."""
+"""The characters to escape: Windows refuses them, or the rules above give them a meaning."""
 
 
 @frozen
@@ -97,7 +95,7 @@ def _znode_name(place: Path) -> str:
 
 
 def file_name(name: str, taken: Collection[str]) -> str:
-    """Return a name for a znode's new file whose `folded` form is not taken."""
+    """Return the name of a znode's new file, escaped until its `folded` form is not in `taken`."""
     for count in range(len(name) + 1):
         unsafe = {*range(count), *(each.start() for each in _UNSAFE.finditer(name))}
         found = "".join(

@@ -1,4 +1,4 @@
-"""Reads the part of a subtree that is configuration."""
+"""Reads a subtree for `coord config`, without ephemeral, unreadable and `/zookeeper` znodes."""
 
 from coord.client import Client, NoAuth, NoNode, Znode
 from coord.client.parallel import for_each
@@ -18,7 +18,7 @@ class LiveSubtree:
     znodes: dict[str, Znode]
     """By path, parents first."""
     left_alone: dict[str, str]
-    """The znodes that are neither read nor written, nor is anything below them; with the reason."""
+    """Path -> reason, for the znodes that are neither read nor written, nor are their children."""
 
 
 async def read_subtree(zk: Client, root: str, *, has_chroot: bool = False) -> LiveSubtree:

@@ -75,7 +75,7 @@ class QuorumTable:
     """The quorums of each register set."""
 
     starts: tuple[tuple[int, tuple[int, ...]], ...]
-    """Pairs of a register set and the minimal quorums (masks) from there on; ascending from 0."""
+    """Pairs of a register set's number and the minimal quorums (bit masks) from that set on."""
 
     def quorums(self, register: int) -> tuple[int, ...]:
         """Return the quorums of a register set."""
@@ -99,7 +99,7 @@ def client_table(
 ) -> DecisionTable:
     """Classify each quorum by what a client may conclude from the registers that it has read.
 
-    The rules let it conclude more than the registers say. The writer of v into r made sure that no
+    A value v in register set r says more than that one register: its writer kept D3 and D4. So no
     other value is decided before r, nor in r itself if r is `owned`.
     """
     table: DecisionTable = [

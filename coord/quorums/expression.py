@@ -1,15 +1,16 @@
 """Expressions: nested thresholds that say which sets of replicas are quorums.
 
 `1+2` is either replica, `1*2` is both, and `choose(2, 1, 2, 3)` is two of the three. Each is a
-`Threshold`: parts, their weights, and the weight that is needed. An expression *holds* for a set
-that contains a quorum. Sets are bit masks, in which replica r is bit r.
+`Threshold`: parts, their weights, and the weight that is needed. An expression *holds*, or is true,
+for a set that contains a quorum. Sets are bit masks, in which replica r is bit r.
 
 X1. An expression that holds for a set holds for every superset.
-X2. The *dual* of an expression holds for exactly the sets that meet all its quorums. If the parts
-    weigh T in total and n is needed, the dual needs T - n + 1 of the parts' duals: the remaining
-    parts are then too light. This lists no quorums.
-X3. To find the highest position that a quorum has reached, a threshold sorts its parts by position,
-    highest first. The answer is the position of the part that completes the needed weight.
+X2. The *dual* of an expression holds for exactly the sets that meet (intersect) all its quorums. If
+    the parts weigh T in total and n is needed, the dual needs T - n + 1 of the parts' duals: the
+    remaining parts then weigh less than n. So computing a dual needs no list of quorums.
+X3. Each replica has reached a *position*, such as a log index. To find the highest that a quorum
+    has reached, a threshold sorts its parts by position, highest first. The answer is the position
+    of the part that completes the needed weight.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -68,10 +69,8 @@ class Threshold:
     """Holds when the parts that hold weigh at least `need`."""
 
     need: int
-    """From 1 to the total weight."""
     parts: "tuple[Expression, ...]"
     weights: tuple[int, ...]
-    """One for each part, positive."""
     support: int = attrs.field(init=False, eq=False, repr=False)
     """The replicas that the expression names, as a mask."""
     counted: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
@@ -146,7 +145,6 @@ class Threshold:
 
 
 def _bracketed(part: "Expression", sign: str) -> str:
-    """Write a part of a sum or product, in brackets if it needs them."""
     inner = part.sign if isinstance(part, Threshold) else ""
     is_apart = inner == "" or (inner == "*" and sign == "+")
     return str(part) if is_apart else f"({part})"

@@ -15,13 +15,11 @@ from coord.quorums.expression import Expression, Single, Threshold, all_of, any_
 from coord.quorums.system import QuorumError
 
 TEXT_MAX = 4000
-"""Characters of a text: room for 255 replicas with a weight each."""
+"""The most characters in a text: room for 255 replicas with a weight each."""
 NUMBER_MAX = 1_000_000
 """The largest size or weight."""
 REPLICA_MAX = 255
 DEPTH_MAX = 20
-"""The deepest nesting of brackets."""
-
 _TOKEN = re.compile(r"\s*([0-9]+|[A-Za-z]+|[\[\](),=+*])")
 
 
@@ -32,7 +30,6 @@ class Tokens:
         if len(text) > TEXT_MAX:
             raise QuorumError(f"the text has {len(text)} characters; the limit is {TEXT_MAX}")
         self.all: list[str] = []
-        """Every token, consumed or not."""
         self._place = 0
         end, text = 0, text.rstrip()
         while end < len(text):

@@ -1,11 +1,13 @@
-"""Checks that quorums meet, and finds examples when they do not.
+"""Checks that quorums meet (share a voter), and finds examples when they do not.
 
-Every election quorum must meet every replication quorum. With the fast path it must also share a
-voter with any two fast quorums, because a new leader sees only a part of each.
+Every election quorum must meet every replication quorum. As in Fast Paxos, it must also share a
+voter with any two fast quorums, or a new leader could not tell which of two values may be
+committed.
 
-Two cases need no search: the election side is the dual of the replication side, or both are
-thresholds over the same weights and together need more than the total. Otherwise each minimal
-replication quorum is tested against the dual of the election side.
+The *dual* of an expression is true for the sets that meet all its quorums. Two cases need no
+search: one expression is the dual of the other, or both are thresholds over the same weights and
+together need more than the total. Otherwise each minimal replication quorum is tested against the
+dual of the election quorums.
 
 A *minimal* quorum has no replica to spare. The search decides for one replica after another whether
 it is in the set. A branch ends when the set is a quorum or can no longer become one, so the time
@@ -17,7 +19,7 @@ from collections.abc import Iterator
 from coord.quorums.expression import Expression, Threshold, replicas_of
 
 WORK_MAX = 1_000_000
-"""The replicas that one search may visit: about half a second."""
+"""The limit of a search's steps times the size of its expression: about half a second."""
 
 
 class TooManyQuorumsError(Exception):
@@ -92,7 +94,7 @@ def missing_triple(elects: Expression, fast: Expression) -> tuple[int, int, int]
 
 
 def _outweigh(elects: Expression, other: Expression, *, times: int) -> bool:
-    """Tell whether weight alone makes an election quorum share a replica with `times` others."""
+    """Tell whether the weights prove that an election quorum and `times` others share a voter."""
     if not isinstance(elects, Threshold) or not isinstance(other, Threshold):
         return False
     is_alike = (elects.parts, elects.weights) == (other.parts, other.weights)

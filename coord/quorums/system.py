@@ -1,13 +1,14 @@
 """Quorum systems, and the questions that each one answers.
 
-An *election quorum* (Q1) promises a new leader its epoch. A *replication quorum* (Q2) stores an
-entry to commit it. Every election quorum must meet (share a voter with) every replication quorum.
-Two election quorums need not meet, because each epoch has one owner. With the fast path, every
-election quorum must also share a voter with any two *fast quorums*.
+An *election quorum* (Q1) elects the leader of an epoch. A *replication quorum* (Q2) stores an entry
+to commit it. Every election quorum must meet (share a voter with) every replication quorum. Two
+election quorums need not meet, because only one replica may ever lead a given epoch. On the
+optional fast path, *fast quorums* commit without the leader, as in Fast Paxos. Every election
+quorum must then also share a voter with any two fast quorums.
 
-A system has one `Expression` for each kind of quorum, its *sides*, and derives every answer from
-them. A superset of a quorum is a quorum. Replicas that are not voters are ignored, so a caller may
-pass observers along.
+A system has one `Expression` for each kind of quorum, and derives every answer from them. A
+superset of a quorum is a quorum. Replicas that are not voters are ignored, so a caller may pass
+observers along.
 """
 
 from collections.abc import Iterable, Sequence
@@ -36,21 +37,20 @@ class QuorumSystem:
     ) -> None:
         """Make a system; raise QuorumError if quorums that must meet do not.
 
-        `rules` says which sizes would be safe. The first text ends the error about a replication
-        quorum, the second the error about fast quorums.
+        `rules` are two hints at safe sizes. The first is appended to the error about a replication
+        quorum, the second to the error about fast quorums.
         """
         self.text = text
         """The form in which this system is configured and stored; `parse` reads it back."""
         self.members = tuple(sorted(set(members)))
-        """The voters, ascending."""
         self.elects = elects
         self.replicates = replicates
         self.replicates_fast = fast
         """None without the fast path."""
         self.meets_elections = elects.dual()
-        """Holds for the sets that meet every election quorum."""
+        """True for the sets that meet every election quorum."""
         self.meets_replications = replicates.dual()
-        """Holds for the sets that meet every replication quorum."""
+        """True for the sets that meet every replication quorum."""
         self._check_members()
         self._check_intersection(rules)
 
@@ -79,7 +79,7 @@ class QuorumSystem:
         return lack(self.replicates, mask_of(replicas))
 
     def highest_replicated(self, positions: dict[int, int]) -> int:
-        """Return the greatest position that a replication quorum has reached, or -1."""
+        """Return the greatest position (log index) that a replication quorum has reached, or -1."""
         return self.replicates.highest(positions)
 
     def highest_confirmed(self, positions: dict[int, int]) -> int:

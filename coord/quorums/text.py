@@ -7,10 +7,11 @@
 | `weighted 1=3 2=1 3=1 R=3`               | voters that weigh R                     |
 | `hierarchical [1,2,3] [4,5,6] [7,8,9]`   | enough weight in enough groups          |
 | `grid [[1,2,3],[4,5,6]]`                 | a column                                |
-| `replication=(1+2)*(3+4)`, `election=…`  | an expression                           |
+| `replication=(1+2)*(3+4)`, `election=…`  | an expression: `+` is or, `*` is and    |
 
-A parsed system has a normalised text, in which an omitted L or R is filled in: `parse(system.text,
-voters).text == system.text`.
+L voters elect a leader, R commit an entry, and F commit without the leader, as in Fast Paxos. The
+*dual* of some quorums is the sets that intersect them all. A parsed system has a normalised text,
+in which an omitted L or R is filled in; parsing that text gives the same text again.
 """
 
 import re
@@ -180,7 +181,7 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
 
     By default, as in ZooKeeper, a commit needs more than half of the weight in more than half of
     the groups. `[1=2,2,3]` gives a voter a weight; a group of weight 0 never counts. `groups=K`
-    asks for K groups instead, and `members=M` for weight M in each. The election side is the dual.
+    asks for K groups instead, and `members=M` for weight M in each. Elections use the dual.
     """
     groups = _read_groups(tokens, voters)
     heavy = [group for group in groups if any(group.values())]
@@ -199,7 +200,6 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
 
 
 def _enough_of(group: dict[int, int], members: int | None) -> Expression:
-    """Return "replicas of weight `members` in this group"; None means more than half."""
     total = sum(group.values())
     weight = total // 2 + 1 if members is None else members
     if not 1 <= weight <= total:

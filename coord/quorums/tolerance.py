@@ -3,6 +3,9 @@
 Both answers come from trying sets of replicas, the smallest first. TRIED_MAX bounds that work,
 because a replica computes them while it serves.
 
+A *voteless* replica runs, but with another data folder than the one with which it was admitted. It
+may have forgotten its votes, so it counts in no quorum until it is readmitted.
+
 During a change, an ensemble needs quorums of the old and of the new configuration. So it tolerates
 as many failures as the weaker of the two.
 """
@@ -24,7 +27,6 @@ RESCUE: Final = "or found a new ensemble with `coord rescue` if that is lost for
 HALF_WAY: Final = "; the previous quorums are needed too until the change is over"
 READMIT: Final = "`coord member readmit`"
 NAMED_MAX: Final = 3
-"""A message names at most this many sets of replicas to start."""
 
 
 def shortage(
@@ -36,8 +38,7 @@ def shortage(
 ) -> str:
     """Say which quorum is missing, what that stops, and what to do; "" if none is missing.
 
-    `up` and `voteless` are as in `remedy`. A leader that has a replication quorum readmits the
-    voteless replicas by itself.
+    `up` excludes the voteless replicas. A leader that can commit readmits those by itself.
     """
     elects, replicates = system.is_election_quorum(up), system.is_replication_quorum(up)
     if elects and replicates:
@@ -60,11 +61,7 @@ def shortage(
 def remedy(
     system: QuorumSystem, up: AbstractSet[int], voteless: AbstractSet[int] = frozenset()
 ) -> str:
-    """Say which replicas to start so that a leader can be elected and can commit; "" for none.
-
-    `up` holds the voters that count and are heard. `voteless` holds those that run without their
-    admitted disk, so that starting them does not help.
-    """
+    """Say which replicas to start so that a leader can be elected and can commit; "" for none."""
     return _remedy(system.elects, system.replicates, mask_of(up), mask_of(voteless))
 
 
@@ -123,7 +120,6 @@ def _spare(expression: Expression, up: int) -> int:
 
 
 def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
-    """Describe the smallest sets of replicas that would complete the quorums."""
     size = len(found[0])
     if size == 1:
         return named([replica for (replica,) in found], "or")
@@ -137,7 +133,7 @@ def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:
 
 @frozen
 class LiveVoters:
-    """The quorum system of one configuration, and its voters that count and are heard."""
+    """The quorum system of one configuration, and its voters that answer and are not voteless."""
 
     system: QuorumSystem
     up: frozenset[int]
@@ -148,9 +144,9 @@ class Tolerance:
     """How many more voters may fail, whichever they are; -1 if too many have failed."""
 
     led: int
-    """Writes go on, if the leader is not among them."""
+    """The failures that writes survive as long as the leader lives."""
     orphaned: int
-    """A new leader can be elected too, so the leader may be among them."""
+    """The failures that writes survive even if the leader is among them."""
 
     def __str__(self) -> str:
         if self.led < 0:

@@ -1,5 +1,5 @@
-"""A virtual world for real replicas: time, disks, network and processes, all in memory.
+"""Runs the real code of replicas with simulated time, disks, network and processes, all in memory.
 
-The test kit, the console's simulator, the simulation, the exploration and the papers' benchmarks
-are built from these parts. Each adds its own faults, delays and checks.
+The client's test kit, the console's simulator, the simulation tests and some benchmarks are built
+from these parts. Each adds its own faults, delays and checks.
 """

@@ -1,4 +1,4 @@
-"""The log and the hard state of one replica, in memory."""
+"""One replica's disk, in memory: its log, and its hard state (epochs and commit index)."""
 
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import NOTHING_STORED, ORIGIN, HardState, LogEntry, LogPosition
@@ -10,7 +10,7 @@ class MemoryDisk:
     def __init__(self, disk_id: int) -> None:
         self.disk_id = disk_id
         self.start = 0
-        """The number of the latest start of a process."""
+        """How often the replica was started."""
         self.hard: HardState = NOTHING_STORED
         self.base = ORIGIN
         self.entries: list[LogEntry] = []

@@ -1,7 +1,8 @@
-"""A whole ensemble on a `VirtualNetwork`, with disks that lose nothing.
+"""A whole ensemble of real replicas in memory, on a `VirtualNetwork`, with disks that lose nothing.
 
-No log is trimmed and no tree is flushed. A restarted replica applies its log from the beginning,
-and no replica ever needs a snapshot.
+A replica works in *rounds*: each handles the input queued since the last. A *link* is the
+connection between two replicas. Only the log is stored, and it is never trimmed. So a restarted
+replica applies its log from the beginning, and no replica ever needs a snapshot.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,11 +21,10 @@ from coord.virtual.network import Pipe, VirtualNetwork
 from coord.virtual.process import Draw, Inbox, LinkEnd, VirtualProcess, leader_among
 
 TICK_MS: Final = 2000
-"""The default of a real ensemble: sessions last 4 to 40 s, leases 1 s."""
+"""ZooKeeper's tickTime, at its default: session timeouts range from 4 to 40 s."""
 GATHER_MS: Final = 1
-"""While a leader gathers writes, its next round comes after this time."""
+"""While a leader waits for more writes to fill a batch, its next round comes after this time."""
 REDIAL_MS: Final = 100
-"""A link that one of its ends has closed is dialed again after this time."""
 EPOCH_MS: Final = 1_767_225_600_000
 """The time of day when the timeline shows 0: the first day of 2026."""
 
@@ -154,7 +154,6 @@ class PipedLinkEnd(LinkEnd):
     def __init__(self, ensemble: "MemoryEnsemble", process: MemoryProcess, peer: int) -> None:
         super().__init__(process, peer)
         self.pipe: Pipe
-        """Leads to the other end."""
         self._ensemble = ensemble
 
     def send(self, frame: bytes) -> None:
@@ -163,7 +162,7 @@ class PipedLinkEnd(LinkEnd):
             self.pipe.send(frame)
 
     def close(self) -> None:
-        """Close the link behind the frames that were sent."""
+        """Close the link; frames that were sent before still arrive."""
         self.is_closing = True
         if self.is_open:
             self.pipe.send(None)
@@ -186,14 +185,14 @@ class MemoryEnsemble:
     def __init__(
         self, network: VirtualNetwork, settings: NodeSettings, disk_ids: Iterable[int], draw: Draw
     ) -> None:
-        """The replicas are numbered from 1. Each starts with `settings`, under its own ids."""
+        """Number the replicas from 1. Each gets `settings` with its own id and disk id."""
         self.network = network
         self.settings = settings
         self.draw = draw
         self.disks = {number: MemoryDisk(each) for number, each in enumerate(disk_ids, 1)}
         self.running: dict[int, MemoryProcess] = {}
         self._ends: dict[tuple[int, int], PipedLinkEnd] = {}
-        """The key is the replica that has the end, and its peer."""
+        """By the ids of the replica that owns the end, and of its peer."""
 
     def flush_duration(self) -> float | None:
         """Return how long the next flush takes; None: it is over within the round."""
@@ -205,7 +204,7 @@ class MemoryEnsemble:
 
     @property
     def leader(self) -> int | None:
-        """The established leader, unless it is paused."""
+        """The id of the leader that can commit; None if there is none, or it is paused."""
         return leader_among(each for each in self.running.values() if not each.is_paused)
 
     def start(self, number: int) -> None:

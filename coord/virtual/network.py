@@ -16,7 +16,6 @@ class VirtualNetwork:
         self._sides: list[frozenset[Party]] = []
         """Each of these sets is partitioned from everybody else."""
         self._cuts: list[frozenset[Party]] = []
-        """Pairs that do not reach each other."""
         self.blocked: dict[Pipe, None] = {}
         """The pipes in which data wait, oldest first."""
 
@@ -54,7 +53,7 @@ class VirtualNetwork:
 
 
 class Pipe:
-    """One direction of a link or a connection."""
+    """One direction of a TCP stream between two parties."""
 
     def __init__(
         self,

@@ -1,4 +1,7 @@
-"""The driver of a bare consensus `Node`, without the replica around it."""
+"""Drives a consensus `Node` alone, without state machine or clients.
+
+A node does no I/O: it returns *effects*, the disk writes and messages that it wants.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator

@@ -1,4 +1,8 @@
-"""The process of a real replica in a virtual world, with its ends of links and connections."""
+"""A simulated process around a real `Replica`, with simulated ends of its sockets.
+
+A *link* leads to another replica, a *connection* to a client. The process queues all input, and
+hands it to the replica in the next *round*: one pass of the replica's loop.
+"""
 
 from abc import ABC, abstractmethod
 from collections import deque
@@ -20,7 +24,7 @@ Inbox = list[tuple[Callable[..., None], tuple[Any, ...]]]
 
 
 class VirtualProcess(ABC):
-    """One life of a replica, and its `Driver`. A subclass runs the rounds and writes the disk."""
+    """A replica from one start to its stop; its `Driver`. A subclass adds scheduling and a disk."""
 
     backups = None
 
@@ -33,7 +37,6 @@ class VirtualProcess(ABC):
     ) -> None:
         self.id = settings.node.id
         self.connections: dict[Any, ConnectionEnd] = {}
-        """The open connections of clients, by their keys."""
         self.woken: deque[ConnectionEnd] = deque()
         """The connections that have something to send, to resume or to close."""
         self.replica = Replica(settings, recovered, snapshots, self, draw)
@@ -66,11 +69,11 @@ class VirtualProcess(ABC):
         """Note that an entry was applied."""
 
     def install(self) -> Store:
-        """Open a received tree; only a world with snapshots can."""
+        """Open a received snapshot. A subclass with snapshots overrides this."""
         raise NotImplementedError
 
     def name_tree(self, name: str) -> None:
-        """Name a received tree; only a world with snapshots can."""
+        """Name a received snapshot. A subclass with snapshots overrides this."""
         raise NotImplementedError
 
     def answer_command(self, word: str) -> bytes:  # noqa: ARG002 - part of a protocol
@@ -85,7 +88,7 @@ class VirtualProcess(ABC):
         return self.replica.round()
 
     def flush_connections(self) -> None:
-        """Flush the woken connections, sorted: the replica wakes them in the order of a set."""
+        """Flush the woken connections, sorted by key so that every run has the same order."""
         while self.woken:
             keys = sorted({end.key for end in self.woken})
             self.woken.clear()
@@ -95,7 +98,7 @@ class VirtualProcess(ABC):
 
 
 def leader_among(processes: Iterable[VirtualProcess]) -> int | None:
-    """Return the id of the established leader with the latest epoch."""
+    """Return the id of the leader with the latest epoch, among those that a quorum has accepted."""
     leaders = [
         (each.node.epoch, each.id)
         for each in processes
@@ -117,7 +120,6 @@ class LinkEnd(ABC):
         """Set in the round that opens the link."""
         self.is_open = True
         self.is_closing = False
-        """The replica has closed this end."""
 
     @abstractmethod
     def send(self, frame: bytes) -> None:
@@ -125,7 +127,7 @@ class LinkEnd(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Close the link behind the frames that were sent."""
+        """Close the link; frames that were sent before still arrive."""
 
     def vouches_for(self, peer: int, /) -> bool:  # noqa: ARG002 - part of a protocol
         """Accept every peer: there are no certificates."""
@@ -207,7 +209,7 @@ class ConnectionEnd(ABC):
             self.process.clients.closed(connection)
 
     def unread_bytes(self) -> int:
-        """Return how much is held."""
+        """Return how many bytes wait for the replica to resume reading."""
         return sum(map(len, self._held))
 
     def flush(self) -> None:

@@ -13,9 +13,8 @@ from coord.frozen import frozen
 HOST_LENGTH_MAX: Final = 253
 """The DNS's limit."""
 PORT_LENGTH_MAX: Final = 9
-"""Including leading zeros."""
+"""The most digits of a port, leading zeros included."""
 SHOWN_MAX: Final = 80
-"""An error repeats at most this many characters of the text."""
 IN_SHORT: Final = frozenset({"0", "127.1"})
 """Common short forms of 0.0.0.0 and 127.0.0.1. Others, such as 10.0.1, are typos."""
 
@@ -27,7 +26,6 @@ class Address:
     host: str
     """A name or an IP address; IPv6 in brackets when written."""
     port: int
-    """1 to 65535."""
 
     @classmethod
     def parse(cls, text: object, port: int | None = None) -> "Address":

@@ -1,5 +1,8 @@
 """Both ends of a connection between a client and a server, without I/O: bytes in, events out.
 
+Each message is a *frame*: a length of four bytes, then that many bytes. The first frames, the
+*greetings*, attach the connection to a new or resumed session.
+
 Each end is a machine with four states and a table of transitions. A step that the table lacks is
 the caller's mistake and raises StateError. A mistake of the peer raises FrameError and ends the
 connection.
@@ -25,14 +28,13 @@ COMMANDS: Final = frozenset(
     b"conf cons crst dirs dump envi gtmk hash isro "
     b"mntr ruok srst srvr stat stmk tell wchc wchp wchs".split()
 )
-"""The four-letter words. Read as a length, each is far over the limit of a frame."""
+"""The four-letter words. Read as a length, each is far too large, so none can begin a frame."""
 
 GREETING_BYTES_MAX: Final = 1024
 """The limit for a ConnectRequest, which has 45 bytes. Its sender has no session yet."""
 
 KEPT_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
-"""The limit for bytes that arrive while a session is being attached. A driver that stops reading
-during that time stays far below it."""
+"""The most bytes that may arrive between a ConnectRequest and the server's answer to it."""
 
 PASSWORD_BYTES: Final = 16
 
@@ -243,13 +245,11 @@ class Reply:
     """What the server answers to one request."""
 
     xid: int
-    """The request's xid, or one of `Xid`."""
     zxid: int
-    """The last zxid the server had applied."""
     error: int
     """0, or the code of a `ZooKeeperError`."""
     body: bytes
-    """The record that answers the op code; empty after an error."""
+    """The encoded reply; empty after an error."""
 
 
 @frozen
@@ -294,7 +294,7 @@ class ClientConnection:
         Raises EncodeError for a record that cannot be sent, such as one over the limit, at which a
         server would close the connection.
         """
-        if self._state is not ClientState.OPEN:  # OPEN stays OPEN: skip the table
+        if self._state is not ClientState.OPEN:  # a send changes no state here: save the lookup
             self._go(ClientStep.SEND)
         body = b"" if record is None else jute.encode(record)
         length = _REQUEST_HEADER_BYTES + len(body)

@@ -18,7 +18,7 @@ from coord.lazy import lazy_pattern
 REALM: Final = b"zk-sasl-md5"
 SERVICE: Final = b"zookeeper/" + REALM
 BY_CLIENT: Final = b"AUTHENTICATE:"
-"""The prefixes that tell the client's proof from the server's."""
+"""This prefix and the next make the client's proof differ from the server's."""
 BY_SERVER: Final = b":"
 _DIRECTIVE: Final = lazy_pattern(rb'\s*([\w-]+)\s*=\s*(?:"((?:\\.|[^"\\])*)"|([^",\s]*))\s*(?:,|$)')
 

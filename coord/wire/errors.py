@@ -28,7 +28,7 @@ class RuntimeInconsistency(ZooKeeperError):
 
 
 class SystemFault(ZooKeeperError):
-    """A range marker of ZooKeeper; never sent."""
+    """Marks the start of ZooKeeper's range of system errors; never sent."""
 
     code = -1
 
@@ -88,7 +88,7 @@ class ReconfigInProgress(ZooKeeperError):
 
 
 class ApiError(ZooKeeperError):
-    """A range marker of ZooKeeper; never sent."""
+    """Marks the start of ZooKeeper's range of API errors; never sent."""
 
     code = -100
 
@@ -154,7 +154,7 @@ class AuthFailed(ZooKeeperError):
 
 
 class SessionMoved(ZooKeeperError):
-    """The session is attached to another connection by now; usually this one is just closed."""
+    """The session has moved to another connection. Usually the server just closes the old one."""
 
     code = -118
 
@@ -202,7 +202,7 @@ class QuotaExceeded(ZooKeeperError):
 
 
 DISK_FULL_ZXID: Final = 0
-"""The zxid of a QuotaExceeded reply whose cause is a full disk. Clients ignore this zxid.
+"""The zxid in a QuotaExceeded reply that means "the disk is full". Other clients ignore it.
 
 A body cannot carry the cause: ClickHouse ends its session if a body follows an error.
 """
@@ -215,7 +215,6 @@ class ThrottledOp(ZooKeeperError):
 
 
 ERRORS: dict[int, type[ZooKeeperError]] = {cls.code: cls for cls in ZooKeeperError.__subclasses__()}
-"""The class of each code."""
 
 
 def error_for(code: int, *details: object) -> ZooKeeperError:

@@ -44,7 +44,7 @@ class FrameBuffer:
         self._least = least
         self._held = bytearray()
         self._wanted = _LENGTH_BYTES
-        """`feed` waits until this many bytes are held."""
+        """How many bytes `_held` needs before `feed` can go on: a length, or a whole frame."""
 
     @property
     def held_bytes(self) -> int:

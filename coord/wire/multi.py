@@ -23,14 +23,10 @@ WRITES: dict[OpCode, type[Any]] = {
     OpCode.SET_DATA: r.SetDataRequest,
     OpCode.CHECK: r.CheckRequest,
 }
-"""The operations that a multi may contain."""
-
 READS: dict[OpCode, type[Any]] = {
     OpCode.GET_DATA: r.GetDataRequest,
     OpCode.GET_CHILDREN: r.GetChildrenRequest,
 }
-"""The operations that a multiRead may contain."""
-
 RESULTS: dict[OpCode, type[Any] | None] = {
     OpCode.ERROR: r.ErrorReply,
     OpCode.CREATE: r.CreateReply,
@@ -41,7 +37,7 @@ RESULTS: dict[OpCode, type[Any] | None] = {
     OpCode.GET_DATA: r.GetDataReply,
     OpCode.GET_CHILDREN: r.GetChildrenReply,
 }
-"""The results in their replies. Every create but the plain one answers as create2."""
+"""The class of each result's body. Every create but the plain one answers as create2."""
 
 Part = TypeVar("Part")
 

@@ -4,7 +4,7 @@ import enum
 
 
 class OpCode(enum.IntEnum):
-    """What a request asks for. Source: org/apache/zookeeper/ZooDefs.java, up to 1000."""
+    """What a request asks for. Source: org/apache/zookeeper/ZooDefs.java; from 1000 on, coord's."""
 
     NOTIFICATION = 0
     CREATE = 1

@@ -1,6 +1,6 @@
-"""The records inside requests and replies, the headers, and the two greetings.
+"""ZooKeeper's shared records: Stat, ACLs, headers, and the greetings that open a connection.
 
-Source: zookeeper.jute. `coord.wire.numbers` has the values of the numbers.
+Source: zookeeper.jute. `coord.wire.numbers` names the values of the numeric fields.
 """
 
 from coord.frozen import frozen
@@ -44,7 +44,7 @@ class Id:
 
 @frozen
 class Acl:
-    """One entry of an ACL: an identity and its sum of `Permission`. Source: data.ACL."""
+    """One entry of an ACL: an identity and its `Permission` bits. Source: data.ACL."""
 
     perms: Int
     id: Id
@@ -75,7 +75,7 @@ class ReplyHeader:
     xid: Int
     """The request's; `Xid.NOTIFICATION` for a notification."""
     zxid: Long
-    """Last zxid applied; a notification's is its trigger's, or -1; 0 after auth."""
+    """The last zxid applied. In a notification: the change's zxid, or -1. In an auth reply: 0."""
     error: Int
     """0, or the code of a `ZooKeeperError`; then no body follows."""
 
@@ -85,7 +85,7 @@ class ConnectRequest:
     """The client's greeting: 44 or 45 bytes. Source: proto.ConnectRequest."""
 
     protocol_version: Int
-    """0."""
+    """Always 0."""
     last_zxid_seen: Long
     """A server that has applied less must not serve this client."""
     timeout_ms: Int
@@ -108,11 +108,10 @@ class ConnectResponse:
     """The server's greeting: 36 or 37 bytes. Source: proto.ConnectResponse."""
 
     protocol_version: Int
-    """0."""
+    """Always 0."""
     timeout_ms: Int
     """The session timeout; 0 or less: there is no such session."""
     session_id: Long
-    """The session; 0 when there is none."""
     password: Buffer
     """Resumes the session: 16 bytes; zeros when there is none."""
     read_only: TrailingBool = None

@@ -342,7 +342,7 @@ class ReconfigRequest:
 
 
 BACKUP_PIECES: Final = 8
-"""A client may have this many requests in flight, to hide the latency of a distant link."""
+"""How many `BackupRequest`s a client may have in flight, to hide the network's latency."""
 
 
 @frozen
@@ -363,14 +363,14 @@ class BackupReply:
 
 @frozen
 class EntriesRequest:
-    """Ask a replica of coord for entries of its log."""
+    """Ask a replica of coord for entries of its log; sent by `coord backup --follow`."""
 
     after: Long
-    """The index of the last entry that the asker has."""
+    """The index of the last entry that the sender has."""
     rehearsed_s: Long = 0
-    """When a restore from the asker's folder was last rehearsed, in Unix time; 0: never.
+    """When the sender last tested a restore from its backups, in Unix time; 0: never.
 
-    Older askers leave it out, and older replicas ignore it.
+    Older senders leave it out, and older replicas ignore it.
     """
 
 
@@ -379,7 +379,7 @@ class EntriesReply:
     """Answers `EntriesRequest`."""
 
     ensemble: Long
-    """The number of the ensemble; 0: not known yet."""
+    """The id of the ensemble; 0: not known yet."""
     entries: Items[Bytes]
     """The next applied entries, encoded as in `coord.consensus.log`."""
 
@@ -393,7 +393,7 @@ class PlaceRequest:
     data: Buffer
     acl: Vector[Acl]
     stat: Bytes
-    """All of it is copied except numChildren."""
+    """An encoded Stat. All its fields are copied except numChildren."""
     creates: Long
     """How many children were ever created below it: the next sequence number."""
     zxid: Long
@@ -402,7 +402,7 @@ class PlaceRequest:
 
 @frozen
 class AlterRequest:
-    """Ask an ensemble of coord to change. `reconfig` has no room for the reasons of a refusal."""
+    """Change the members, quorums or settings. Unlike `reconfig`, a refusal comes with a reason."""
 
     wanted: ReconfigRequest
     """The change, in the syntax of `coord.operations.reconfiguration`."""
@@ -420,7 +420,7 @@ class MemberTold:
     peer_address: Name
     client_address: Name
     is_whole: Bool
-    """It is a voter, it answers, and it has the disk that the configuration names."""
+    """It is a voter, it answers, and it still has the data folder with which it was admitted."""
     is_level: Bool
     """It answers and has caught up."""
 
@@ -462,7 +462,7 @@ class ErrorReply:
     """Answers addWatch, and is the part of a multi's reply that failed."""
 
     code: Int
-    """addWatch: 0. In a multi: 0 before the operation that failed, its code, -2 after it."""
+    """addWatch: 0. In a multi: the error of the failed operation; 0 before it, -2 after it."""
 
 
 # What ZooKeeper's servers tell each other; refused when a client sends it.

@@ -1,4 +1,4 @@
-"""Analysis: the figures of one quorum system."""
+"""Computes the availability, load, latency and downtime of one quorum system."""
 
 from math import ceil
 
@@ -23,9 +23,7 @@ class Assumptions:
     p: float = 0.01
     """Probability that a replica is down at a given moment, independently of the others."""
     mttf_h: float = 720.0
-    """Mean time to failure of one replica, in hours."""
     mttr_h: float = 1.0
-    """Mean time to repair of one replica, in hours."""
     election_s: float = 1.5
     """Mean time from the loss of the leader until a new one serves, if one can be elected."""
     delays: Delays | None = None
@@ -34,12 +32,11 @@ class Assumptions:
 
 @attrs.frozen
 class Side:
-    """The figures of the election side or of the replication side."""
+    """The figures of one kind of quorum: those that elect, or those that commit."""
 
     quorums: int
-    """How many minimal quorums there are."""
+    """The number of minimal quorums."""
     smallest: int
-    """The size of the smallest quorum."""
     resilience: int
     """How many replicas may be down, whichever they are, with a quorum left."""
     load: float
@@ -49,7 +46,7 @@ class Side:
 
     @property
     def capacity(self) -> float:
-        """How many times the work of one replica the quorums can take."""
+        """The throughput of the quorums, as a multiple of one replica's."""
         return 1 / self.load
 
 
@@ -61,19 +58,19 @@ class Analysis:
     voters: int
     election: Side
     replication: Side
-    """The leader writes every entry to its own log, so its own load is 1."""
+    """Its load ignores that the leader stores every entry."""
     slack: int
-    """How many replicas may lose their disks unnoticed while quorums still share an intact one."""
+    """How many disks may be wiped unnoticed while the quorums still meet in an intact one."""
     fast: int
-    """The smallest safe size of a fast quorum: F, with 2 F > 2 N - L."""
+    """The least size F of a Fast Paxos quorum: 2 F > 2 N - L, for N voters of which L can elect."""
     client_wait: float | None
     """The mean wait of a client at any replica for a write, in ms; None without delays."""
     fast_wait: float | None
-    """The same on the fast path without collisions; with the system's fast quorums, or `fast`."""
+    """That wait on the fast path without collisions; a system without fast quorums uses `fast`."""
     commit_wait: float
     """Mean wait of a commit for its quorum: ms, or units of a reply's mean delay."""
     failover_wait: float
-    """Mean wait of a new leader for its quorums, in the same unit; infinite if there is none."""
+    """Mean wait of a new leader for its quorums, in the same unit; infinite if they may be down."""
     downtime_min: float
     """Minutes a year without service."""
 

@@ -1,4 +1,4 @@
-"""Lists quorum systems for a number of replicas, and keeps those that no other one beats.
+"""Lists quorum systems for a number of replicas, and keeps those that are Pareto-optimal.
 
 If delays are known, the replicas are ordered with the best connected first. Groups, rows and
 subsets are made of neighbours in that order.
@@ -28,7 +28,7 @@ class Objective(Enum):
 
 
 def plan(count: int, assumptions: Assumptions, objective: Objective) -> list[Analysis]:
-    """Return the systems that no other beats in every figure, the best for the objective first."""
+    """Return the Pareto-optimal systems for `count` voters, the best for the objective first."""
     voters = range(1, count + 1)
     found: list[Analysis] = []
     for text in dict.fromkeys(texts(_order(count, assumptions.delays))):
@@ -64,7 +64,6 @@ def texts(order: Sequence[int]) -> Iterator[str]:
 
 
 def _rectangles(order: Sequence[int], rows: int) -> Iterator[str]:
-    """Yield the grid with this many rows, and the hierarchies with this many groups."""
     columns = len(order) // rows
     yield f"grid [{','.join(_listed(order[n::rows]) for n in range(rows))}]"
     groups = " ".join(_listed(order[n : n + columns]) for n in range(0, len(order), columns))
@@ -90,7 +89,7 @@ def _order(count: int, delays: Delays | None) -> list[int]:
 
 
 def _figures(analysis: Analysis) -> tuple[float, ...]:
-    """Return the figures to compare; less is better."""
+    """Return the figures to compare; for each, less is better."""
     return (
         analysis.replication.unavailable,
         analysis.election.unavailable,
@@ -111,7 +110,6 @@ def _beats(one: Analysis, other: Analysis) -> bool:
 
 
 def _rank(analysis: Analysis, objective: Objective) -> tuple[float, ...]:
-    """Return the objective's figure, and then those that break a tie."""
     commit = (analysis.commit_wait, analysis.failover_wait)
     match objective:
         case Objective.LATENCY:

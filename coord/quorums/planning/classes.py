@@ -1,9 +1,9 @@
 """Groups interchangeable replicas into classes, so that the planner counts instead of listing sets.
 
-Two replicas are in one class if swapping them changes neither side of the system. A set is then
-described by its *state*: how many replicas of each class it holds. A majority of nine has 10 states
-for its 512 sets, and a grid of three by three has 64. If no two replicas are alike, each set is a
-state.
+A quorum system has two *sides*: its election quorums and its replication quorums. Two replicas are
+in one class if swapping them changes neither side. A set is then described by its *state*: how many
+replicas of each class it holds. A majority of nine has 10 states for its 512 sets, and a grid of
+three by three has 64. If no two replicas are alike, each set is a state.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,6 @@ STATES_MAX = 20_000
 """With more states, the figures would take minutes."""
 
 State = tuple[int, ...]
-"""How many replicas of each class a set holds."""
 
 
 class TooLargeError(Exception):
@@ -56,7 +55,7 @@ class Classes:
         return mask_of(replica for alike, count in counted for replica in alike[:count])
 
     def sufficient(self, expression: Expression) -> set[State]:
-        """Return the states for which a side of the system, or its dual, holds."""
+        """Return the states whose sets contain a quorum of this expression."""
         return {state for state in self.states() if expression.holds(self.mask(state))}
 
     def minimal(self, expression: Expression) -> list[State]:

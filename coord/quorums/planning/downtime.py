@@ -1,12 +1,13 @@
 """Downtime: the long-run share of time in which nothing can be committed, elections included.
 
-Replicas fail and are repaired independently and at random. The ensemble serves while it has a
-leader and a replication quorum is up. After it loses either, a new leader needs both quorums and
-some time. Each replica that is up is equally likely to lead.
+The model is a Markov chain. Replicas fail and are repaired independently and at random. The
+ensemble serves while it has a leader and a replication quorum is up. After it loses either, a new
+leader needs an election quorum, a replication quorum and some time. Each replica that is up is
+equally likely to lead.
 
-Which replicas are up does not depend on the leader, so the probability of each state (`classes`) is
-known. The unknown is the part of that probability with a leader. That gives one equation for each
-state, and they are solved by iteration, the states with most replicas first.
+A *state* says how many replicas of each interchangeable class are up (see `classes`). Its
+probability is known. The unknown is the probability of being in that state and having a leader.
+Each state gives one balance equation; they are solved by iteration, fullest states first.
 """
 
 from coord.quorums.planning.classes import Classes, State, above, below
@@ -54,7 +55,6 @@ def share_without_service(
 def _equation(
     sizes: State, state: State, commits: set[State], fails: float, repairs: float, begins: float
 ) -> tuple[float, list[tuple[State, float]], float]:
-    """Return the rates of a state with service: out, in from each neighbour, and in by election."""
     count = sum(state)
     rate = count * fails + (sum(sizes) - count) * repairs + begins
     inflow = [

@@ -4,9 +4,9 @@ With measured delays, each reply arrives at a known time, and the wait ends when
 quorum. Without delays, replies take exponentially distributed times, and results are in units of
 their mean.
 
-A fail-over, after the silence that starts it, takes three round trips without the old leader. The
-pre-vote and the promises each need an election quorum, and the history a replication quorum. Each
-wait is a mean over all leaders; that of a fail-over is infinite if no leader can be established.
+A fail-over takes three round trips after the election timeout, without the old leader. The pre-vote
+and the vote each wait for an election quorum. Then a replication quorum must store the new leader's
+log. Results are means over all leaders; a fail-over that cannot succeed takes infinite time.
 """
 
 from collections.abc import Iterable
@@ -61,7 +61,10 @@ def measured_waits(system: QuorumSystem, delays: Delays) -> tuple[float, float]:
 
 
 def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> tuple[float, float]:
-    """Return a client's mean wait for a write, in ms: through the leader, and on the fast path."""
+    """Return a client's mean wait for a write, in ms: through the leader, and on the fast path.
+
+    On the fast path, the client's replica sends the write straight to a quorum of `fast`.
+    """
     voters = range(len(system.members))
     led = [_led_ms(system, delays, at, leader) for at in voters for leader in voters]
     alone = [_reached_ms(system, delays, at, voters, fast) for at in voters]
@@ -69,9 +72,10 @@ def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> tupl
 
 
 def _led_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> float:
-    """Return the time until a replica knows that its write is committed.
+    """Return the time until replica `at` knows that a write that it forwarded is committed.
 
-    The leader tells it, or it counts itself if its disk and the leader's are a replication quorum.
+    The leader tells it. If the two alone are a replication quorum, it knows once both have stored
+    the write.
     """
     voters = range(len(system.members))
     commit_ms = _reached_ms(system, delays, leader, voters, system.replicates)

@@ -2,12 +2,12 @@
 
 A strategy picks each quorum with some probability. Its load is the highest probability with which
 any replica is picked, and the load of a system is that of its best strategy (Naor and Wool, The
-load, capacity and availability of quorum systems, 1998). It is optimal to pick the replicas of one
-class equally often, so states (`classes`) stand in for quorums.
+load, capacity and availability of quorum systems, 1998). It is optimal to pick interchangeable
+replicas, a *class*, equally often. So a quorum is given as a `State`: its count from each class.
 
-The linear program maximises the sum of x subject to A x <= 1, where A holds the share of each class
-that a quorum takes. The load is 1 over that sum. x = 0 is feasible, so the plain simplex method
-works.
+The linear program maximises the sum of x subject to A x <= 1, where x has a weight for each quorum
+and A holds the share of each class that a quorum takes. The load is 1 over that sum. x = 0 is
+feasible, so the plain simplex method works.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ PIVOTS_MAX = 10_000
 
 
 def load(minimal: Sequence[State], sizes: State) -> float:
-    """Return the load of a side with these minimal quorums: 1/N to 1."""
+    """Return the load, from 1/N to 1, given the minimal quorums and the sizes of the classes."""
     count = len(minimal)
     tableau = []
     for place, size in enumerate(sizes):

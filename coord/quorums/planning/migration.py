@@ -1,8 +1,9 @@
 """The changes that take an ensemble from one quorum system to another.
 
-Any system can follow any other, because a change needs quorums of both. Voters join and leave one
-at a time, so the system in between must be valid for each number of voters. The planner picks the
-sequence that tolerates most failures at its weakest moment, and among those the shortest.
+Any system can follow any other, because a change needs quorums of both, as in joint consensus.
+Voters join and leave one at a time, so the system in between must be valid for each number of
+voters. The planner picks the sequence that tolerates most failures at its weakest moment, and among
+those the shortest.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,7 +17,6 @@ from coord.quorums.text import parse
 from coord.quorums.tolerance import LiveVoters, Tolerance, shortage, tolerance
 
 ALWAYS_LEGAL = "majority"
-"""This system is valid for any voters."""
 
 
 @attrs.frozen
@@ -34,7 +34,7 @@ class Step:
     during: Tolerance
     after: Tolerance
     stops_with: Expression
-    """Holds for the sets of replicas whose failure blocks the change."""
+    """True for the sets of replicas whose failure blocks the change."""
     obstacle: str
     """Why the replicas that are up cannot make the change, and what to do; "" if they can."""
 
@@ -60,10 +60,11 @@ def _merit(way: tuple[Step, ...]) -> tuple[int, int, int]:
 def _way(
     old: QuorumSystem, new: QuorumSystem, growing: str, shrinking: str
 ) -> Iterator[QuorumSystem]:
-    """Yield the systems in between, with one text while voters join and one while they leave.
+    """Yield the systems from `old` to `new`: first voters join, then voters leave.
 
-    A text takes effect before its first voter changes if it is valid by then, and otherwise with
-    that voter. Raises QuorumError if it is not valid for some step.
+    `growing` and `shrinking` are the texts of the quorums for those two phases. A text takes effect
+    before its phase if it fits the voters of that moment, and otherwise with the phase's first
+    step. Raises QuorumError if it does not fit some step.
     """
     voters, last = set(old.members), old
     yield old

@@ -15,13 +15,13 @@ class Ability:
     commits: bool
     """A live leader can commit: a replication quorum is up."""
     reads: bool
-    """A live leader can commit and confirm reads: the replicas also meet every election quorum."""
+    """A live leader can also confirm reads: no election quorum consists of down replicas only."""
     elects: bool
-    """A candidate can get its promises: an election quorum is up."""
+    """A candidate can win an election: an election quorum is up."""
 
     @property
     def replaces(self) -> bool:
-        """Whether a new leader can be elected and established."""
+        """Whether a new leader can be elected and can then commit."""
         return self.elects and self.commits
 
 
@@ -40,7 +40,6 @@ class Outlook:
 
     text: str
     down: tuple[int, ...]
-    """Ascending."""
     now: Ability
     missing_for_commits: str
     """The replicas that a commit lacks, in words; "" for none."""
