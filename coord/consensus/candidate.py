@@ -10,12 +10,14 @@ C2. The candidate needs the promises of an election quorum of each configuration
     history names other voters, the candidate asks them too.
 C3. The best history has the greatest (current epoch, last index) among the promises. The epoch of
     the last entry plays no part. The candidate fetches that history if another voter has it.
-C4. A voter that owes entries (`repair`) can promise, but its shortened log proves nothing. The
-    candidate leads only if the best history ranks at least as high as the lost one did, or if the
-    voters with whole logs meet every replication quorum (`checks.discard_suffices`).
-C5. To found an ensemble, all voters must promise and all their logs must be empty. A single voter
-    first looks for the other members, and founds nothing if one of them belongs to an ensemble.
-C6. Fast path only: the entries that the promisers' votes force follow the best history (W6).
+C4. A voter whose log was cut short by damage (`repair`) can promise, but may have lost committed
+    entries. The candidate leads only if the best history ranks at least as high as that log did, or
+    if the voters with whole logs meet every replication quorum (`checks.discard_suffices`).
+C5. To found an ensemble, all voters must promise and all their logs must be empty. If there is only
+    one voter, it first looks for the non-voting members, and founds nothing if one of them already
+    has an ensemble's data.
+C6. Fast path only: voters may have committed entries without a leader. Their promises report their
+    votes, and the candidate appends every entry that may be committed (W6 in `fast_path`).
 """
 
 from typing import ClassVar, Final
@@ -144,8 +146,8 @@ class CandidateRole(Role):
                 self._ask_again(peer)
         return None
 
-    def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002 - its promise tells
-        """Ask a voter that was out of reach."""
+    def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002
+        """Repeat the Prepare to a voter that was out of reach. Its promise will name its disk."""
         self._ask_again(peer)
 
     def disconnected(self, peer: int) -> Change | None:
@@ -155,7 +157,7 @@ class CandidateRole(Role):
         return None
 
     def forgive_pause(self) -> None:
-        """Allow two heartbeat intervals for the messages that arrived during the pause."""
+        """This process was stalled: allow two heartbeat intervals to read what has arrived."""
         grace_ms = 2 * self._node.settings.heartbeat_ms
         self._give_up_ms = max(self._give_up_ms, self._node.now_ms + grace_ms)
 
@@ -241,7 +243,7 @@ class CandidateRole(Role):
         return lost <= highest or checks.discard_suffices(membership, witnesses)
 
     def _known_as_committed(self) -> int:
-        """Return the highest commit index among the promisers that share the best history."""
+        """Return the highest commit index known among the voters that have the best history."""
         journal = self._node.journal
         known = [journal.commit_index]
         if self._history is not None:
@@ -252,7 +254,6 @@ class CandidateRole(Role):
         return max(known)
 
     def _ask_also(self, membership: Membership) -> None:
-        """Ask the voters that only the best history names (C2)."""
         for peer in membership.other_voters:
             if peer not in self._voters:
                 self._node.send(peer, self._prepare)
@@ -286,9 +287,9 @@ class CandidateRole(Role):
         return None
 
     def _make_way(self) -> Follow:
-        """Ask a voter with a better history to stand, because that history cannot be fetched.
+        """Ask the best voter to stand instead: its history is too long to fetch, or was trimmed.
 
-        A voter that was asked in vain is skipped: the next best one may be able to fetch it.
+        A voter that was asked in vain is skipped. The next best may be able to fetch that history.
         """
         node = self._node
         better = {

@@ -14,8 +14,9 @@
 | discard an unreadable entry | meets every Q2   | no Q2 can have stored the entry                 |
 | one leader for each epoch   | (no quorum)      | an epoch contains the id of its owner           |
 
-Each function demands its set in every configuration in force, and each configuration counts only
-the disks that it names. To found an ensemble, every configured voter must promise.
+Until a change of voters or quorums is committed, each function demands its set in both the old and
+the new configuration. A *disk* is a replica's id with the id of its data folder; a configuration
+counts only the disks that it names. To found an ensemble, every configured voter must promise.
 """
 
 from collections.abc import Set as AbstractSet
@@ -59,7 +60,7 @@ def keeps_leading(membership: Membership, in_contact: AbstractSet[Disk]) -> bool
 
 
 def read_confirmation_reaches(membership: Membership, answered: dict[Disk, int]) -> int:
-    """Return the latest heartbeat number, or time, at which no later leader can have existed."""
+    """Return the latest heartbeat (number or time) whose answers rule out a newer leader."""
     return min([e.system.highest_confirmed(e.positions(answered)) for e in membership.electorates])
 
 

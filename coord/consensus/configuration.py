@@ -10,8 +10,8 @@ G2. Two configurations can be *in force*: the newest one known to be committed, 
 G3. While the log holds no configuration, the members given at the start found the ensemble.
 
 A change of voters or quorums takes two entries. The first is *joint*: the old and the new quorums
-are both needed until it is committed. The second, *final* entry repeats the configuration. It
-proves to every replica that holds it that the joint entry is committed, and so ends the change.
+are both needed until it is committed. The second, *final* entry repeats the configuration. By G1, a
+replica that has the final entry knows that the joint one is committed.
 """
 
 from enum import IntEnum
@@ -43,9 +43,8 @@ class EnsembleMember:
     id: jute.Int
     """1..255; never used twice in an ensemble."""
     disk_id: jute.Long
-    """0 for a member that does not vote and has not been heard yet."""
+    """The id of its data folder; 0 for a non-voter that has not connected yet."""
     role: jute.Int
-    """A MemberRole."""
     peer_address: jute.Name
     """host:port at which replicas reach it."""
     client_address: jute.Name
@@ -61,7 +60,7 @@ class Succession:
     before: jute.Long
     """The predecessor's index."""
     replaced: jute.Bytes
-    """The encoded predecessor. Only in a final entry does that include a Succession too."""
+    """The encoded predecessor; without its own Succession, unless this is a final entry."""
     is_joint: jute.Bool
     """Whether the predecessor's quorums are needed too, until this configuration is committed."""
 
@@ -73,7 +72,7 @@ class Configuration:
     ensemble: jute.Long
     """The ensemble's number, see `ensemble_number`; never 0."""
     settings: jute.Bytes
-    """The driver's keys and replicated settings, opaque here."""
+    """The ensemble's secret keys and replicated settings, which consensus does not read."""
     quorums: jute.Name
     """Text form of the quorum system over the voters."""
     members: jute.Items[EnsembleMember]
@@ -143,9 +142,9 @@ class Configuration:
 def ensemble_number(founded_ms: int, chance: int, before: int | None = None) -> int:
     """Return the number for an ensemble that is founded at this time of day.
 
-    `before` is the number of the ensemble whose state it begins with. The new number is then the
-    later one, whatever the clocks say. Numbers are negative; the positive ones of older releases
-    hold no time.
+    After a restore, `before` is the number of the ensemble that the state comes from. The new
+    number then has a later time than `before`, whatever the clocks say. Numbers are negative; the
+    positive ones of older releases hold no time.
     """
     if before is not None and before < 0:
         before_ms = before + (1 << 63) >> CHANCE_BITS + 1
@@ -159,7 +158,7 @@ def shown_number(ensemble: int) -> str:
 
 
 def has_replaced(ensemble: int, other: int) -> bool:
-    """Tell whether an ensemble is known to have replaced another.
+    """Tell whether an ensemble was founded after another, from a restored or rescued state.
 
     An ensemble that began empty replaces none, because the other's data may be the last copy.
     """
@@ -167,7 +166,7 @@ def has_replaced(ensemble: int, other: int) -> bool:
 
 
 def predecessor(newest: Configuration) -> Configuration | None:
-    """Return the previous configuration, with its index but usually without its own predecessor."""
+    """Return the previous configuration, which knows its index but usually not its predecessor."""
     succession = newest.succession
     if succession is None or not succession.replaced:
         return None

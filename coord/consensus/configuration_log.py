@@ -1,6 +1,7 @@
-"""The configurations that a replica's log holds, and which of them are in force.
+"""The configurations (members and quorums) in a replica's log, and which of them are in force.
 
-Only the `Journal` changes a ConfigurationLog. Rules G1 and G2 are in `configuration`.
+A change of voters takes two entries: a *joint* one, which needs the old and the new quorums until
+it is committed, and a *final* one that repeats it. See rules G1 and G2 in `configuration`.
 """
 
 from collections.abc import Sequence
@@ -79,8 +80,6 @@ class ConfigurationLog:
         require(self._is_committed, "G1: one change at a time")
         return configuration.after(self._known[-1], index).encode()
 
-    # Changes
-
     def append(self, entry: LogEntry, commit_index: int) -> None:
         """Add the configuration of an entry that was appended to the log."""
         self._known.append(Configuration.decode(entry.payload))
@@ -92,7 +91,7 @@ class ConfigurationLog:
             self._judge(commit_index)
 
     def truncate(self, after: int, commit_index: int) -> None:
-        """Drop the configurations above an index. Each one carries its predecessor."""
+        """Drop the configurations above an index; each contains its predecessor, which is kept."""
         known = self._known
         if self.newest_index <= after:
             return
@@ -145,12 +144,13 @@ def recover_configurations(recovered: Recovered, log: EntryLog) -> list[Configur
         newest = _decoded(log.entries(index, index, 1))
         require(bool(newest), "J1: the hard state points to a configuration entry")
         found += newest
-    while first <= last < index:  # the newest one was lost, and its predecessor may be anywhere
+    # damage took the newest configuration: search the log for earlier ones
+    while first <= last < index:
         entries = log.entries(first, last, log.tail_bytes_max)
         found += _decoded(entries)
         first += len(entries)
     before = predecessor(found[-1]) if found else None
-    if before is not None:  # the newest may yet be truncated, and the tree's may be older
+    if before is not None:  # kept in case the newest is truncated: the tree's may be older still
         found = [*(each for each in found if each.index < before.index), before, found[-1]]
     return found
 

@@ -1,4 +1,4 @@
-"""What a node asks its driver to do.
+"""What the consensus `Node` asks of its *driver*, the code that owns the disk and the network.
 
 After each batch of input the driver calls `take_effects()` until it returns `NOTHING`. It then:
 
@@ -25,7 +25,7 @@ from coord.frozen import record
 
 @record
 class InstalledSnapshot:
-    """A tree that was received completely and flushed, but that the log does not name yet."""
+    """A copy of the tree that was received and flushed, but is not in use yet."""
 
     index: int
     """The tree is the state after the entry with this index, epoch and chain."""
@@ -75,7 +75,7 @@ class Effects:
         self.install: InstalledSnapshot | None = None
         self.apply: Sequence[LogEntry] = ()
         self.confirmed: list[tuple[int, int]] = []
-        """(token, index) of read barriers."""
+        """Read barriers: the token given to `Node.barrier`, and the index to apply first."""
         self.failed: list[int] = []
         """Tokens of read barriers that cannot be confirmed, because this replica does not lead."""
         self.snapshots: list[SendSnapshot] = []

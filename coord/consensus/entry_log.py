@@ -1,6 +1,7 @@
 """The entries of the log: those on the disk, and the newest ones in memory.
 
-Only the `Journal` changes an EntryLog. Rules J1 and J5 of `journal` are checked here.
+Only the `Journal` changes an EntryLog; rules J1 and J5 are in `journal`. A *Persist* is one write
+to the disk. An entry is *written* once a Persist carries it, and *stored* once that is durable.
 """
 
 from collections import deque
@@ -28,9 +29,9 @@ class EntryLog:
         self._new_base: LogPosition | None = None
         """The position of a snapshot that is not durable yet."""
         self.durable_index = self._written_index = last_index
-        """How far the entries are durable, and how far they are in some Persist."""
+        """The last stored entry, and the last written one."""
         self.unstored_bytes = self._unwritten_bytes = 0
-        """The size of the entries above these two, including entries that were truncated since."""
+        """Bytes appended but not stored, and not written. Truncated entries still count."""
         self.truncate_after: int | None = None
         self.snapshot: InstalledSnapshot | None = None
         self.last: LogPosition = self._position_at(last_index)
@@ -42,7 +43,7 @@ class EntryLog:
 
     @property
     def end(self) -> LogPrefix:
-        """The last position, as messages name it."""
+        """The index and chain (running checksum) of the last entry."""
         return LogPrefix(self.last.index, self.last.chain)
 
     @property
@@ -91,8 +92,6 @@ class EntryLog:
         base = self.base
         return base if index == base.index else position_after(self.entries(index, index, 1)[0])
 
-    # Changes
-
     def append(self, entry: LogEntry, *, is_written: bool) -> None:
         """Append an entry; `is_written` says that an earlier Persist carried it already."""
         size = len(entry.payload) + ENTRY_OVERHEAD
@@ -121,14 +120,12 @@ class EntryLog:
             self.truncate_after = self.last.index
 
     def install(self, snapshot: InstalledSnapshot, commit_index: int) -> None:
-        """Replace all entries by a snapshot; the old ones stay valid up to `commit_index`."""
+        """Replace all entries by a snapshot; until it is stored, only committed ones count."""
         self.last = self._new_base = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         self._tail, self._tail_first, self._tail_bytes = [], snapshot.index + 1, 0
         self._written_index = snapshot.index
         self.durable_index = min(self.durable_index, commit_index)
         self.truncate_after, self.snapshot = None, snapshot
-
-    # Writes to the disk
 
     @property
     def needs_write(self) -> bool:
@@ -150,7 +147,7 @@ class EntryLog:
         return size
 
     def mark_stored(self, last_index: int, size: int, pending: deque[PendingPersist]) -> None:
-        """Note that the disk now ends at `last_index`, less what later writes will replace."""
+        """Note that the disk ends at `last_index`; entries that a later write drops don't count."""
         self.unstored_bytes -= size
         is_installing = self.snapshot is not None
         if self.truncate_after is not None:

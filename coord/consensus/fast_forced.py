@@ -1,9 +1,9 @@
-"""Fast path: which entries a fast quorum may have decided, judging by some voters' final words.
+"""Fast path: which entries a fast quorum may have decided, judging by the votes reported.
 
-A voter that has given no final word is *silent*: it may have voted for anything, or may yet. So an
-entry may be decided if its voters and all silent voters form a fast quorum. Such an entry is
-*forced* into the log. An election quorum shares a voter with any two fast quorums, so its words
-force at most one entry at each index.
+A voter's *final word* lists its votes, and promises that it casts no more. A voter that has given
+none is *silent*: it may have voted for anything, or may yet. So an entry may be decided if its
+voters and all silent voters form a fast quorum. Such an entry is *forced* into the log. An election
+quorum shares a voter with any two fast quorums, so its words force at most one entry at each index.
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,10 +31,11 @@ class Word:
 
 
 def may_be_decided(electorate: Electorate, voted: dict[Disk, int], silent: int) -> set[int]:
-    """Return the chains that have a fast quorum if the silent voters voted for them too.
+    """Return the chains (checksums) of the entries that the silent voters could help to decide.
 
-    `voted` holds each disk's vote at one index. `silent` is a mask of voters; with 0 the result is
-    what is decided already. It includes UNTOLD if the silent voters alone are a fast quorum.
+    `voted` holds each disk's vote at one index. `silent` is a bit mask of voters; with 0 the result
+    is what is decided already. The result includes UNTOLD if the silent voters alone are a fast
+    quorum.
     """
     fast = electorate.system.replicates_fast
     masks = {UNTOLD: silent}

@@ -1,10 +1,12 @@
 """Fast path: when the leader opens a window, and how it closes it (W1 and W5 of `fast_path`).
 
-A window pays only while writes rarely collide, because a colliding write waits longer than it would
-through the leader. So the leader closes the window when the votes at one index differ too much to
-decide, or stay undecided for half an election timeout. Each time, it doubles the pause before the
-next window. It also closes the window to confirm a read, to change the members or to resign, and
-when no fast quorum answers.
+In a *window*, voters commit writes by voting, without the leader. That pays only while writes
+rarely collide, because a colliding write waits longer than it would through the leader. So the
+leader closes the window when the votes at one index differ too much to decide, or stay undecided
+for half an election timeout. Each time, it doubles the pause before the next window. It also closes
+the window to confirm a read, to change the members or to resign, and when no fast quorum answers.
+To close it, the leader asks each voter for its *final word*: the voter stops voting and reports its
+votes.
 """
 
 from typing import Final
@@ -38,11 +40,10 @@ class WindowKeeper:
         self._closing_ms = self._sent_ms = self._open_ms = node.now_ms
         self._pause_ms = node.settings.heartbeat_ms
         self._stuck_index = 0
-        """The end of the log while undecided votes follow it, since `_stuck_ms`."""
+        """Where the log has ended since `_stuck_ms`, while undecided votes wait beyond it."""
         self._stuck_ms = node.now_ms
         self._opened_at = 0
         self._waiting: list[int] = []
-        """The read barriers that wait for the window to close."""
         self._closed_at = 0
         """The end of the log when the last window closed; clients may know of those entries."""
 
@@ -52,7 +53,7 @@ class WindowKeeper:
         return self._opened is not None
 
     def release_log(self) -> bool:
-        """Close an open window at the next flush; tell whether the leader may append now."""
+        """Make the next `flush` close the window; tell whether the leader may append now."""
         self._is_log_wanted |= self.is_open
         return not self.is_open
 
@@ -69,7 +70,7 @@ class WindowKeeper:
         self._waiting.clear()
 
     def check_contact_soon(self) -> None:
-        """Check at the next flush whether the connected voters are still a fast quorum."""
+        """Make the next `flush` check whether the connected voters are still a fast quorum."""
         self._sent_ms = self._node.now_ms - self._node.settings.heartbeat_ms
 
     def take_word(self, sender: int, message: FinalWord) -> None:
@@ -204,7 +205,7 @@ class WindowKeeper:
                 self._node.send(peer, self._closing)
 
     def _finish_closing(self) -> None:
-        """Resume once the final words suffice. Until then ask again, and resign in the end (W5)."""
+        """Propose again once the final words suffice; else ask again, or time out and resign."""
         closing = self._closing
         assert closing is not None
         electorate = self._node.membership.electorates[-1]
@@ -219,7 +220,7 @@ class WindowKeeper:
         self._resume(forced)
 
     def _resume(self, forced: list[LogEntry]) -> None:
-        """Append the forced entries, then the other offers, so that nobody has to resend those."""
+        """Append what may be decided, then the other offers, so nobody has to resend them."""
         journal, before = self._journal, self._journal.log.last.index
         offered = [vote.payload for vote in journal.voted]
         journal.append([entry for entry in forced if entry.index > before])
@@ -232,6 +233,6 @@ class WindowKeeper:
         self._opened = self._closing = None
         self._words = {}
         pause_ms = self._pause_ms
-        if self._is_log_wanted:  # give the driver time to ask for the log again
+        if self._is_log_wanted:  # stay closed until the caller of `release_log` has tried again
             pause_ms = max(pause_ms, self._node.settings.election_ms)
         self._open_ms = self._node.now_ms + pause_ms

@@ -15,17 +15,19 @@ W2. A vote is an entry beyond the end of the log, and is durable before it is se
     voter never sends two different votes to follow the same prefix.
 W3. Equal votes of a fast quorum in one window decide an entry. A voter that was offered the same
     payload appends the entry, and votes again for the other payloads that it was offered.
-W4. An entry from the leader that is not a voter's first vote voids all its votes. A voter that has
-    no vote left after an entry from the leader must join again. It then votes for the void and the
-    missed offers as if they had just arrived.
-W5. The leader closes a window when the votes show that nothing more can be decided. Or it asks for
-    final words, and appends the entries that these force (`fast_forced`). Either way its log then
-    holds every decided entry, and it proposes again. Reads wait until those entries are committed.
+W4. If the leader sends a voter an entry other than its first vote, all its votes are void. If an
+    entry from the leader leaves a voter with no vote, the voter must join the window again. It then
+    treats the payloads of its void votes, and the offers that it missed, as new offers.
+W5. The leader closes a window when the votes show that nothing more can be decided. Or it asks each
+    voter to stop and report its votes, the *final word*, and appends every entry that may have been
+    decided: these are *forced* (`fast_forced`). Either way its log then holds every decided entry,
+    and it proposes again. Reads wait until those entries are committed.
 W6. A promise reports the voter's votes. A new leader extends the best history by the entries that
     these votes force, unchanged: the entries keep the epoch of the votes.
-W7. A voter whose disk has lost votes says so. It counts as silent beyond the votes that it can
-    read, and votes again only beyond the lost ones or in a later window. A voter gives no final
-    word if it owes entries or has trimmed those asked for. A leader with too few words resigns.
+W7. A voter whose disk has lost votes says so. Beyond the votes that it can read, it may have voted
+    for anything. It votes again only beyond the lost ones or in a later window. A voter gives no
+    final word if damage has cut its log short, or it has trimmed the entries asked for. A leader
+    with too few words resigns.
 """
 
 from coord.consensus import checks
@@ -63,7 +65,7 @@ class FastPath:
         return self._keeper is not None and self._keeper.delays_barrier(token)
 
     def receive(self, sender: int, message: WindowMessage) -> None:
-        """Handle a message, if its epoch is both the promised and the current one."""
+        """Handle a message, if this replica has promised its epoch and has that leader's log."""
         node, voting = self._node, self.voting
         if message.epoch != node.journal.promised or not voting.has_epoch:
             return

@@ -1,4 +1,9 @@
-"""Fast path: a voter votes for offers, and appends what the votes decide (see `fast_path`)."""
+"""Fast path: a voter votes for offers, and appends what the votes decide.
+
+A *window* is a period in which voters commit without the leader. An *offer* is a batch of writes
+sent to all voters. A *vote* is an entry made from an offer and stored beyond the end of the log;
+its *chain* is a checksum over it and all earlier entries. Rules W1 to W7 are in `fast_path`.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -14,7 +19,7 @@ from coord.consensus.role import NodeState
 from coord.consensus.settings import IDLE_HEARTBEATS
 
 VOTES_BYTES_MAX: Final = 1 << 20
-"""Limit on the payloads of a replica's votes, which travel in promises and final words."""
+"""Limit on the payloads of a replica's votes, because one message must carry them all."""
 VOTES_MAX: Final = 64
 """Limit on a replica's undecided votes: enough for a few round trips."""
 SILENCE: Final = IDLE_HEARTBEATS + 1
@@ -33,12 +38,11 @@ class Voting:
         self.window = 0
         """The window in which this replica votes; 0 for none."""
         self._open_ms = node.now_ms
-        """When the last OpenWindow arrived."""
         self._end = 0
-        """The log's end at the last join or decision. Only the leader moves it otherwise (W4)."""
+        """The log's end at the last join or decision; a later end came from the leader (W4)."""
         self._sent_index = 0
         self._unstored: deque[tuple[int, Vote]] = deque()
-        """Own votes that are not durable yet, each with the number of its Persist."""
+        """Own votes that are not durable yet, each with the number of its write to the disk."""
         self._heard_window = 0
         self.heard: dict[Disk, dict[int, LogPrefix]] = {}
         """Each disk's votes in the newest window, keyed by the chain that they follow."""
@@ -49,7 +53,7 @@ class Voting:
 
     @property
     def has_epoch(self) -> bool:
-        """Whether the promised epoch is adopted."""
+        """Whether this replica has taken over the log of the promised epoch's leader."""
         return self._journal.current_epoch == self._journal.promised
 
     def begin_epoch(self) -> None:
@@ -76,7 +80,7 @@ class Voting:
         self._catch_up()
 
     def _catch_up(self) -> None:
-        """Vote for the void and the missed offers that are not in the log yet (W4)."""
+        """Vote for the offers that were missed or whose votes became void, unless logged (W4)."""
         offered = [vote.payload for vote in self._votes.take_void()]
         offered += [offer.payload for offer in self._missed if offer.window == self.window]
         if offered:
@@ -114,12 +118,12 @@ class Voting:
 
     @property
     def is_slow(self) -> bool:
-        """Whether the disk is too far behind to vote. Outside a window, the leader paces it."""
+        """Whether the disk is too far behind to vote. The leader then sends entries at its pace."""
         return self._log.unstored_bytes > 2 * self._node.settings.limits.in_flight
 
     @property
     def is_in_window(self) -> bool:
-        """Whether this replica is still in its window. Asking makes it leave, if it must."""
+        """Whether this replica is still in its window. Side effect: it leaves if it has to."""
         if not self.window or not self.has_epoch:
             return False
         node = self._node
@@ -225,7 +229,7 @@ class Voting:
         return decided
 
     def close(self, message: CloseWindow) -> FinalWord | None:
-        """Vote no more in this window or an earlier one, and return the final word (W5)."""
+        """Vote no more in this window or an earlier one, and report the votes cast (W5)."""
         if self._journal.owed is not None:
             return None
         self._votes.close(message.window)

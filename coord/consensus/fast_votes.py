@@ -1,7 +1,8 @@
 """Fast path: the votes of one replica, which its disk stores as entries beyond the end of the log.
 
-The log is whole without them. When the log appends the entry that was the first vote, the disk has
-that entry already. When it appends any other entry, all votes are void (W4).
+A vote is an entry that is not part of the log yet. If the log appends the first vote, the disk has
+that entry already. If it appends any other entry, all votes are void (W4 in `fast_path`). A
+*window* is a numbered period of voting, and a *Persist* is one write to the disk.
 """
 
 import attrs
@@ -25,7 +26,7 @@ class VoteLog:
     def __init__(self, log: EntryLog, hard: HardState) -> None:
         self._log = log
         self.window, self.closed = hard.votes.window, hard.votes.closed
-        """As in `VoteState`."""
+        """The last window joined; the replica votes in no window up to `closed`."""
         self.entries: list[LogEntry] = []
         self._void: list[LogEntry] = []
         stored = log.reader.last_index if hard.votes.behind.index else 0
@@ -60,8 +61,6 @@ class VoteLog:
         fields = attrs.asdict(promise, recurse=False)
         return VotersPromise(**fields, entries=tuple(self.entries), are_all=self.are_all)
 
-    # What the voter changes
-
     def join(self, window: int) -> None:
         """Vote in this window from now on; the votes of an earlier one are dropped."""
         if window != self.window:
@@ -78,11 +77,9 @@ class VoteLog:
         self.entries.append(make_entry(before, epoch, EntryKind.OPERATIONS, payload))
 
     def take_void(self) -> list[LogEntry]:
-        """Return, once, the votes that another entry displaced last."""
+        """Return, once, the votes that became void when the log last appended another entry."""
         void, self._void = self._void, []
         return void
-
-    # What the journal changes
 
     def make_way(self, entry: LogEntry) -> bool:
         """Prepare for the log to append an entry; tell whether it was written as a vote."""

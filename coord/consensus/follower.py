@@ -11,13 +11,14 @@ F3. A follower sends a promise or an acknowledgement only when the disk holds wh
 F4. While the promised epoch's owner is a candidate, the log stays as the promise described it. Only
     a repair or a snapshot that was already under way may change it.
 F5. A follower refuses a pre-vote while it hears a leader, and stands only after it has won one.
-F6. A follower does not stand while its tree is damaged (it *abstains*) or it owes entries
-    (`repair`). Neither does a new disk, until it knows that its admission is committed.
-F7. The leader tells how far its own disk is (`Ack`). If that disk and the follower's are a
-    replication quorum, the follower commits by itself once the leader is established. Its clients
-    then wait for two messages between replicas instead of four.
-F8. Fast path only: a follower acknowledges entries that replace its votes to all voters, and counts
-    their acknowledgements. A write that collided is then answered one message earlier.
+F6. A follower does not stand while its tree or its log is damaged (`repair`). Neither does a voter
+    with a new disk, until it knows that a configuration with that disk is committed.
+F7. The leader announces how much of the log its own disk has stored (`Ack`). If that disk and the
+    follower's are a replication quorum, the follower commits by itself once the leader is
+    established. Its clients then wait for two messages between replicas instead of four.
+F8. Fast path only: when two writes have collided, the leader's entries replace the votes. A
+    follower acknowledges these entries to all voters, and counts the others' acknowledgements. So
+    it commits one message earlier.
 """
 
 from typing import ClassVar, Final
@@ -68,17 +69,16 @@ class FollowerRole(Role):
         self._pre_vote: PreVoteRound | None = None
         self._asked_ms = self._heard_ms
         """When the leader last asked this replica to take over. For one election timeout after
-        that, heartbeats do not cancel the pre-vote: distant voters may answer later than the next
-        one."""
+        that, heartbeats do not cancel the pre-vote: distant voters may take longer to answer."""
         self._retry_ms = node.settings.heartbeat_ms
         self._history: PartialHistory | None = None
         self._initial = -1
         self._leader_commit = 0
         self._needs_ack = self._acks_to_all = False
         self._leaders_stored: tuple[Disk, int] | None = None
-        """How far the leader's disk is (F7)."""
+        """The leader's disk, and the last index that it has stored (F7)."""
         self._others_stored: dict[Disk, int] = {}
-        """How far the other voters' disks are (F8)."""
+        """The last index that each other voter has stored (F8)."""
 
     @property
     def is_established(self) -> bool:
@@ -100,8 +100,6 @@ class FollowerRole(Role):
     @property
     def _is_adopted(self) -> bool:
         return self._journal.current_epoch == self.epoch
-
-    # Messages
 
     def receive(self, sender: int, message: Message) -> Change | None:
         """Handle a message of the promised epoch."""
@@ -174,7 +172,7 @@ class FollowerRole(Role):
             self._journal.commit(self._leader_commit)
 
     def stored(self) -> Change | None:
-        """Count this replica's own disk."""
+        """Commit what the flush of this replica's disk has brought to a quorum."""
         self._count()
         return None
 
@@ -248,8 +246,6 @@ class FollowerRole(Role):
             return self._log.last.index
         return -1 if self._history is None else self._history.tip.index
 
-    # Time and connections
-
     def tick(self) -> Change | None:
         """Hold a pre-vote once the leader has been silent for the election timeout."""
         if self._node.now_ms < self.deadline_ms:
@@ -263,7 +259,7 @@ class FollowerRole(Role):
         self.deadline_ms = max(self.deadline_ms, self._node.now_ms + grace_ms)
 
     def connected(self, peer: int, disk_id: int) -> None:  # noqa: ARG002
-        """Ask a voter that was out of reach."""
+        """Repeat the pre-vote to a voter that was out of reach."""
         if self._pre_vote is not None:
             self._pre_vote.send_to(peer)
 
@@ -297,8 +293,8 @@ class FollowerRole(Role):
     def _is_ahead(self, snapshot: InstalledSnapshot) -> bool:
         """Tell whether a snapshot that the adopted log lacks was committed in a later epoch.
 
-        An adopted log agrees with all that earlier epochs committed. But a replica with a damaged
-        tree may get a snapshot from its former leader, which by now follows a later one.
+        Such a snapshot must not replace the log. A replica with a damaged tree may get one from its
+        former leader, if that replica follows a newer leader by now.
         """
         is_later = snapshot.epoch > self.epoch or snapshot.index <= self._log.last.index
         return self._is_adopted and is_later

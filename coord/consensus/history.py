@@ -1,7 +1,8 @@
-"""Another replica's history, gathered in memory until it is complete.
+"""Another replica's log (its *history*), gathered in memory until it is complete.
 
 The history starts where the other log and this replica's agree, and accepts only entries whose
-chain follows. So it is one unbroken piece of one log, even if messages come twice or out of order.
+running checksum (*chain*) continues it. So it is one unbroken piece of one log, even if messages
+come twice or out of order.
 """
 
 from collections.abc import Sequence

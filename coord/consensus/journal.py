@@ -1,11 +1,12 @@
 """Journal: everything that a replica keeps on its disk, as the protocol sees it in memory.
 
 The journal joins the entries (`entry_log`), the configurations among them (`configuration_log`) and
-the hard state. The roles read these parts directly and change them only through the journal. A
-change takes effect in memory at once. `collect` turns all changes so far into one write to the
-disk, a `Persist`, and `stored` notes which writes are durable.
+the *hard state*: the epochs, the commit index, and where the log ends. The roles read these parts
+directly and change them only through the journal. A change takes effect in memory at once.
+`collect` turns all changes so far into one write to the disk, a `Persist`, and `stored` notes which
+writes are durable.
 
-J1. Entries are consecutive, and the chain of each follows from the entry before it.
+J1. Entries are consecutive, and each has a checksum, its *chain*, that covers all earlier ones.
 J2. `promised` only rises. To *adopt* that epoch is to replace the log by its leader's log, the
     *history*, and to make the epoch `current_epoch`. A replica adopts no other epoch.
 J3. A committed entry is never dropped: truncations and snapshots stay above the commit index.
@@ -14,8 +15,8 @@ J4. The history and `current_epoch` change in one Persist (`adopt`). Until the p
 J5. An entry stays in memory until it is durable.
 J6. If damage has cut off the end of the log, `owed` says where the log ended. The disk remembers
     that too, until the log is as long again or another history replaces it.
-J7. Fast path only: the disk stores `votes` as entries beyond the end of the log, in the same
-    writes. An entry that joins the log either confirms the first vote or voids them all.
+J7. Fast path only: `votes` are undecided entries, stored beyond the end of the log. An entry that
+    joins the log either equals the first vote or makes all votes void.
 """
 
 from collections import deque
@@ -52,7 +53,6 @@ class Journal:
             end, last_index = hard.votes.behind, min(last_index, hard.votes.behind.index)
         self.log = EntryLog(reader, last_index, tail_bytes_max)
         self.votes = None if hard.votes == NO_VOTES else VoteLog(self.log, hard)
-        """None until this replica takes part in the fast path."""
         self.promised, self.current_epoch = hard.promised, hard.current_epoch
         self._lost_end = end if last_index < end.index else None
         self._configuration_at_start = hard.configuration_index
@@ -85,7 +85,7 @@ class Journal:
         """Return samples of this log, by which another replica finds where their logs agree.
 
         Each is an index and its chain. They go from the end down to the commit index, in doubling
-        steps. Every later leader holds all committed entries, so it shares at least the last one.
+        steps. Every later leader has all committed entries, so at least the last sample matches.
         """
         log = self.log
         lowest = max(log.base.index, min(self.commit_index, log.last.index))
@@ -95,8 +95,6 @@ class Journal:
             indexes.append(max(lowest, indexes[-1] - step))
             step *= 2
         return tuple(LogPrefix(index, log.chain_at(index)) for index in indexes)
-
-    # Changes
 
     def promise(self, epoch: int) -> None:
         """Promise to ignore the leaders of all epochs below this one."""
@@ -199,8 +197,6 @@ class Journal:
             self.log.truncate(after)
             self.configurations.truncate(after, self.commit_index)
 
-    # Writes to the disk
-
     def collect(self) -> Persist | None:
         """Return one write with all changes since the last call; None when there are none.
 
@@ -243,7 +239,8 @@ class Journal:
         last, index = self.log.last, self.configurations.newest_index
         self._lost_end = self.owed
         if self._lost_end is not None and self._configuration_at_start > last.index:
-            index = self._configuration_at_start  # a lost entry, which a repair may bring back
+            # the newest configuration entry was lost, and a repair may bring it back
+            index = self._configuration_at_start
         commit_index = max(self.commit_index, self._commit_at_start)
         reach = self._lost_end or last
         return HardState(self.promised, self.current_epoch, commit_index, index, reach, NO_VOTES)

@@ -13,13 +13,15 @@ L4. The leader serves while a replication quorum answers it, even if no election
 L5. A member that has promised a later epoch can never follow this one. The leader then stands for a
     still higher epoch, if a pre-vote shows that it would win.
 L6. A read is confirmed when a set that meets every election quorum has answered a heartbeat sent
-    after the read. The leader also announces how far its own disk is, and a follower may commit up
-    to there before the leader does (F7 in `follower`). So the read waits for those entries too.
+    after the read. The leader also announces how much its own disk has stored, and a follower may
+    commit that much before the leader does (F7 in `follower`). So the read waits for those entries
+    too.
 L7. Only an established leader proposes a configuration, and only when the previous change is over.
-    When a joint configuration is committed, the leader appends a final entry that repeats it. The
-    removed members get that entry too. A removed leader hands over once the entry is committed.
-L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory, so
-    that it accepts no writes. It does so only if the voters with working disks can elect a leader.
+    A change of voters begins with a *joint* configuration, which needs the old and the new quorums.
+    When that is committed, the leader appends a final entry that repeats it. The removed members
+    get that entry too. A removed leader hands over once the entry is committed.
+L8. A leader also hands over when its disk hangs and the unstored entries have filled its memory,
+    which stops all writes. It does so only if the voters with working disks can elect a leader.
 
 Progress is counted by *disk*, a replica's id with its disk id: an emptied replica counts anew.
 """
@@ -86,18 +88,17 @@ class LeaderRole(Role):
         self._uncommitted_bytes = 0
         self._round = 0  # the number of the last heartbeat
         self._beat_ms = self._idle_ms = node.now_ms
-        """When the last periodic heartbeat left; until when answers may be rare (see `pace`)."""
+        """When the last periodic heartbeat left; until when `pace` may have slowed them."""
         self._barriers: deque[tuple[int, int, int]] = deque()
         """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
         self._announced = self._announced_until = 0
-        """The highest index that the leader has announced as stored (L6); see `announce_stored`."""
+        """The highest index announced as stored (L6), and the argument of `announce_stored`."""
         self._renewal: PreVoteRound | None = None
         """The pre-vote for a higher epoch (L5)."""
         self._heir = 0
         """The only replica that may take over; 0 for any voter."""
         self._last_asked: Disk | None = None
         self._asked_in_vain: set[Disk] = set()
-        """The disks that were asked to take over and did not."""
         self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When the leader's disk last finished a write, or held all committed entries (L8).
         self._disk_ms = node.now_ms
@@ -131,8 +132,6 @@ class LeaderRole(Role):
             quorums=settings.quorums,
             members=tuple(attrs.evolve(m, disk_id=disk_ids.get(m.id, 0)) for m in members),
         )
-
-    # What `Node` asks and commands
 
     @property
     def is_established(self) -> bool:
@@ -228,8 +227,8 @@ class LeaderRole(Role):
     def barrier(self, token: int) -> None:
         """Confirm a read by the next heartbeat (L6).
 
-        Its answers prove that no newer leader existed when the read arrived. So the index noted
-        here covers every write that was acknowledged before the read.
+        Its answers prove that no newer leader existed when the read arrived. So the index that the
+        read must wait for covers every write that was acknowledged before the read.
         """
         require(self.is_established, "L2: no read is confirmed before the leader is established")
         index = max(self._journal.commit_index, self._announced)
@@ -245,8 +244,6 @@ class LeaderRole(Role):
             self._heir = heir
             self._resign_ms = self._node.now_ms
             self._catch_up_ms = self._node.now_ms + self._node.settings.election_ms
-
-    # Messages
 
     def receive(self, sender: int, message: Message) -> Change | None:
         """Handle a message of the leader's epoch."""
@@ -272,7 +269,7 @@ class LeaderRole(Role):
         return None
 
     def _accept_disk(self, progress: Progress, disk_id: int) -> bool:
-        """Note a member's disk id; return False for a late report from its lost disk."""
+        """Note a member's disk id; return False for a late message from a replaced disk."""
         peer = progress.peer
         known = self._disk_ids.setdefault(peer, disk_id)
         if disk_id == known:
@@ -349,7 +346,7 @@ class LeaderRole(Role):
         return None
 
     def _send_own_ack(self) -> None:
-        """Announce how far this disk is to the followers that commit by themselves (F7, F8)."""
+        """Announce this disk's flush to the followers that commit by themselves (F7, F8)."""
         index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
             return
@@ -368,8 +365,6 @@ class LeaderRole(Role):
         disk = peer, self._disk_ids.get(peer, -1)
         is_enough = checks.pair_commits(self._node.membership, self._node.disk, disk)
         return is_enough and peer in self._node.counting
-
-    # Time and connections
 
     def tick(self) -> Change | None:
         """Send heartbeats, check that a replication quorum answers (L4), and resign if needed."""
@@ -395,7 +390,7 @@ class LeaderRole(Role):
         return Stand() if is_won else None  # a single voter wins at once
 
     def pace(self, interval_ms: int) -> None:
-        """Send the next heartbeat this long after the last one; an idle replica slows them."""
+        """Send the next heartbeat this long after the last one. An idle ensemble waits longer."""
         self.deadline_ms = self._beat_ms + interval_ms
         if interval_ms > self._node.settings.heartbeat_ms:
             self._idle_ms = self._node.now_ms + self._node.settings.election_ms
@@ -408,13 +403,13 @@ class LeaderRole(Role):
         return node.now_ms - heartbeats * node.settings.heartbeat_ms
 
     def forgive_pause(self) -> None:
-        """Keep serving for one election timeout, because this process was paused."""
+        """This process was stalled: keep serving for one election timeout, even without answers."""
         self._disk_ms = self._node.now_ms
         if self._is_quorate:
             self._grace_ms = self._node.now_ms
 
     def connected(self, peer: int, disk_id: int) -> None:
-        """Ask the member where its log ends."""
+        """Send a heartbeat, whose answer tells where the member's log ends."""
         if peer in self.progress and self._accept_disk(self.progress[peer], disk_id):
             self.progress[peer].pause()
             self._node.send(peer, self._heartbeat_message())
@@ -493,13 +488,12 @@ class LeaderRole(Role):
             stored=self._stored.get(self._node.disk, -1),
         )
 
-    # Sending
-
     def flush(self) -> None:
         """Send new entries and commits, confirm reads, and go on with a hand-over."""
         self._replication.follow_members()
         if barriers := self._barriers:
-            if barriers[0][0] > self._round:  # else a heartbeat for reads is in flight
+            # else wait for the answers to the last heartbeat first
+            if barriers[0][0] > self._round:
                 self._heartbeat()
             answered = {**self._answered, self._node.disk: self._round}
             reached = checks.read_confirmation_reaches(self._node.membership, answered)

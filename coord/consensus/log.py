@@ -3,10 +3,10 @@
 1. Entries have consecutive indexes from 1. An entry's `chain` is a checksum over the entry and the
    previous chain. So two logs with the same chain at an index are equal up to that index.
 2. Only the owner of an epoch makes its entries, each once, so (epoch, index) names an entry. On the
-   fast path only the chain does.
+   fast path, where every voter makes entries, only the chain identifies one.
 3. `current_epoch <= promised`. Neither ever falls, and neither does `commit_index`.
 4. `reach` records where the log ended, so that damage is never mistaken for the end. A replica
-   whose log ends before `reach` in the same current epoch owes entries: see `repair`.
+   whose log ends before `reach` has lost entries, and must get them back: see `repair`.
 """
 
 from enum import IntEnum
@@ -37,11 +37,9 @@ class LogEntry:
 
     index: jute.Long
     epoch: jute.Long
-    """The epoch in which the entry was made."""
     kind: jute.Int
     """An EntryKind."""
     chain: jute.Unsigned
-    """Checksum over this entry and all before it."""
     payload: jute.Bytes
 
 
@@ -60,10 +58,10 @@ ORIGIN = LogPosition(0, 0, 0)
 
 @record
 class VoteState:
-    """Fast path only: what a replica remembers of the windows of its current epoch."""
+    """Fast path only: a replica's part in the windows (periods of voting) of its current epoch."""
 
     behind: LogPosition = ORIGIN
-    """Where the log ends, if votes follow it on the disk; else ORIGIN."""
+    """Where the log ends, if undecided entries (votes) follow it on the disk; else ORIGIN."""
     window: int = 0
     """The last window that the replica has joined."""
     closed: int = 0
@@ -81,7 +79,7 @@ class HardState:
     promised: int = 0
     """The replica ignores the leaders of all lower epochs; 0 before the first promise."""
     current_epoch: int = 0
-    """The last epoch that the replica has adopted; 0 while the log is empty."""
+    """The epoch of the last leader whose log this replica took over; 0 while the log is empty."""
     commit_index: int = 0
     """Entries up to here are committed; later ones may be too."""
     configuration_index: int = 0
@@ -92,7 +90,6 @@ class HardState:
 
 
 NOTHING_STORED: Final = HardState()
-"""The hard state of an empty disk."""
 
 
 class LogReader(Protocol):
@@ -139,10 +136,11 @@ def position_after(entry: LogEntry) -> LogPosition:
 
 @record
 class DiskProgress:
-    """How far a disk has come. It never falls, compared field by field.
+    """A disk's epochs and last index. Compared as a tuple, they never fall.
 
-    Both epochs only rise, and the log only grows while they are equal. So a disk that reports less
-    than it once did is an older copy. It has forgotten promises or entries, and must not vote.
+    Both epochs only rise, and the log is not truncated while they stay the same. So a disk that
+    reports less than it once did is an older copy. It has forgotten promises or entries, and must
+    not vote.
     """
 
     promised: jute.Long

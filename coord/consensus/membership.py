@@ -1,8 +1,9 @@
 """Membership: which disks count in quorums, by the configurations in force.
 
-Promises, answers and stored entries are counted by disk. A configuration counts only the disks that
-it names, because a replica that lost its disk has forgotten its promises and entries. That replica
-neither votes nor stands until a configuration names its new disk.
+Promises, answers and stored entries are counted by *disk*: a replica's id with the random id of its
+data folder. A configuration counts only the disks that it names, because a replica that lost its
+disk has forgotten its promises and entries. That replica neither votes nor stands until a
+configuration names its new disk.
 """
 
 from collections.abc import Iterable
@@ -12,7 +13,6 @@ from coord.consensus.settings import NodeSettings
 from coord.quorums import parse
 
 Disk = tuple[int, int]
-"""A replica's id and its disk id."""
 
 
 class Electorate:
@@ -60,7 +60,6 @@ class Membership:
         members = [member for c in named for member in c.members] or [*settings.members]
         self.ensemble = in_force[-1].ensemble if in_force else 0
         self.voters = tuple(sorted({v for each in self.electorates for v in each.voters}))
-        """The voters of all configurations in force."""
         self.others = tuple(sorted({m.id for m in members} - {settings.id}))
         self.other_voters = tuple(v for v in self.voters if v != settings.id)
         self.system = self.electorates[-1].system
@@ -73,10 +72,11 @@ class Membership:
             and own in leaving.electorate[1]
             and (listed is None or listed.disk_id in (0, settings.disk_id))
         )
-        """Whether this disk is a voter of a configuration known to be committed. A voter that an
-        unfinished change removes may stand too: it may be alone in knowing how far the change is.
-        A disk that only an uncommitted configuration names may not, because its id may have used
-        epochs that it has forgotten. Nor may a replaced disk: both would use the same epochs."""
+        """Whether this disk may stand for election: a committed configuration makes it a voter. A
+        voter that an unfinished change removes may stand too, since it may have the only log with
+        the change's last entry. A new disk may not until its configuration is committed: it has
+        forgotten the epochs that its id has used. Nor may a replaced disk: it and the new one would
+        use the same epochs."""
 
     def counts(self, replica: int, disk_id: int) -> bool:
         """Tell whether a replica with this disk votes."""

@@ -9,12 +9,13 @@ These fields mean the same in every message:
 - `epoch`: the epoch of the candidate or leader who sends the message, or who is answered.
 - `disk_id`: the sender's disk id.
 - `round`: the number of a heartbeat in its epoch, from 1.
-- `initial`: the last index of the leader's initial history.
+- `initial`: the last index of the log with which the leader began. A member *adopts* the epoch by
+  storing that log.
 - `before`: the prefix that `entries` follow.
 - `stored`: the sender's log is durable up to this index; -1 until the epoch is durably adopted.
 - `gathered`: the sender holds the leader's log up to this index, perhaps only in memory; -1 until
   it has received entries of this epoch.
-- `window`: the number of a window in its epoch, from 1.
+- `window`: the number of a period in which voters commit without the leader (`fast_path`).
 """
 
 from typing import Any, get_args
@@ -26,7 +27,7 @@ from coord.frozen import record
 
 @record
 class LogPrefix:
-    """A log up to an index. Two logs with the same chain there are equal up to there."""
+    """A log up to an index. `chain` is a checksum over all its entries."""
 
     index: jute.Long
     chain: jute.Unsigned
@@ -135,7 +136,6 @@ class History:
     epoch: jute.Long
     before: LogPrefix
     last_index: jute.Long
-    """Where the sender's log ends."""
     entries: jute.Items[LogEntry]
     """Empty if the sender has trimmed the entries that the candidate needs."""
 
@@ -209,7 +209,7 @@ class HeartbeatReply:
 
 @record
 class TimeoutNow:
-    """Asks a voter to stand at once, for a resigning leader or a candidate that is far behind."""
+    """Asks a voter to stand at once. A resigning leader sends it, or a candidate far behind."""
 
     TAG = 13
     epoch: jute.Long
@@ -229,7 +229,7 @@ class Lost:
 
 @record
 class FoundEntries:
-    """Answers Lost with the first of the missing entries, if the sender holds both prefixes."""
+    """Answers Lost with the next missing entries, if the sender has both `before` and `until`."""
 
     TAG = 15
     before: LogPrefix
@@ -306,8 +306,6 @@ class FinalWord:
 
 
 WindowMessage = OpenWindow | Offer | Vote | CloseWindow | FinalWord
-"""The messages of the fast path."""
-
 Message = (
     PreVote
     | PreVoteReply
@@ -329,7 +327,6 @@ Message = (
 )
 
 MESSAGES: dict[int, type[Message]] = {cls.TAG: cls for cls in get_args(Message)}
-"""Every message by its tag."""
 
 
 def encode(message: Any) -> bytes:

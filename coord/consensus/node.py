@@ -5,11 +5,12 @@ does no I/O: the driver brings time and chance, and carries out the `Effects`.
 
 N1. A role sees only the messages of its own epoch. A Prepare or Heartbeat of an older epoch is
     refused. One of a later epoch ends the role: the replica promises that epoch and follows.
-N2. Only the owner of an epoch is heard as its candidate or leader.
+N2. An epoch contains the id of its owner. No other replica is accepted as its candidate or leader.
 N3. The driver gets the committed entries in order and each once, but none while a snapshot is being
     written. Only `reapply_after` repeats entries, for a state that was replaced.
 N4. A replica answers a candidate even if its own configuration, which may be old, does not name it.
-    It ignores a candidate whose disk was replaced by a configuration that the candidate lacks.
+    It ignores a candidate that runs on an old data folder (*disk*): a configuration that the
+    candidate lacks names another disk for that id.
 """
 
 from collections.abc import Callable
@@ -51,7 +52,7 @@ from coord.consensus.role import Change, Follow, Lead, NodeState, PeerStatus, Ro
 from coord.consensus.settings import NodeSettings, Recovered
 
 START_MS: Final = 60_000
-"""After this time a started replica has met all members that it can reach."""
+"""Within this time of its start, a replica has met all members that it can reach."""
 
 
 class NotLeading(Exception):  # noqa: N818 - a state, not a fault
@@ -59,7 +60,7 @@ class NotLeading(Exception):  # noqa: N818 - a state, not a fault
 
 
 class Backlogged(Exception):  # noqa: N818 - a state, not a fault
-    """The leader cannot propose now: too many bytes wait, or a window is open. Retry later."""
+    """Too many bytes wait, or the fast path has the log (a *window* is open). Retry later."""
 
 
 class Node:
@@ -86,7 +87,6 @@ class Node:
         self._state = NodeState(settings, self._journal, draw, now_ms)
         self._repair = LogRepair(self._state)
         self._fast = None if self._journal.votes is None else FastPath(self._state)
-        """None until this replica takes part in the fast path, which needs `F=` in the quorums."""
         self.disk = self._state.disk
         self.window_counts = self._state.counts
         self._applied_index = recovered.applied_index
@@ -94,7 +94,9 @@ class Node:
         """The driver clears this while it has entries left to apply, and then gets no more."""
         beat_ms = settings.heartbeat_ms
         wait_ms = 0 if self._votes_alone else draw(beat_ms // 2, beat_ms)
-        if self.is_untried:  # doubled: it dials the members that do not dial it only after a delay
+        # doubled: a member with a higher id dials first, and this replica dials it only after a
+        # delay
+        if self.is_untried:
             wait_ms = 2 * self._state.draw_patience_ms()
         self._role: Role = FollowerRole(self._state, wait_ms)
 
@@ -102,8 +104,6 @@ class Node:
     def deadline_ms(self) -> int:
         """When to call `tick`, if nothing else happens before."""
         return min(self._role.deadline_ms, self._repair.deadline_ms)
-
-    # What the driver and status may know
 
     @property
     def role(self) -> RoleName:
@@ -151,7 +151,7 @@ class Node:
 
     @property
     def adopted_epoch(self) -> int:
-        """The current epoch on the disk."""
+        """The epoch of the last leader whose log this replica has durably taken over."""
         return self._journal.durable.current_epoch
 
     def newest_uncommitted(self, count: int) -> tuple[tuple[int, int], ...]:
@@ -234,7 +234,7 @@ class Node:
     def ensemble(self) -> int:
         """The number of the ensemble that this replica is bound to; 0 if it may join any.
 
-        A replica that does not vote may hold the uncommitted first entry of a failed founding.
+        A non-voter is not bound until it knows of a commit: the founding may have failed.
         """
         membership = self._state.membership
         is_bound = membership.is_voter or self._journal.commit_index > 0
@@ -242,9 +242,10 @@ class Node:
 
     @property
     def is_untried(self) -> bool:
-        """Whether this is a single voter, restored, rescued or empty, that has not led yet.
+        """Whether this is the only voter, has other members, and has no entry in its log yet.
 
-        It looks for the other members first, because they may still have an older ensemble.
+        Its folder is empty or restored. Before it leads it looks for the other members, because
+        they may still have the data of an older ensemble.
         """
         is_new = self._log.last.index == self._log.base.index
         return is_new and self._votes_alone and bool(self._state.membership.others)
@@ -256,7 +257,7 @@ class Node:
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether the ensemble serves and this replica has run for START_MS."""
+        """Whether clients may depend on this ensemble: it serves, START_MS after the start."""
         return self.serves and self._state.now_ms - self._started_ms >= START_MS
 
     @property
@@ -289,7 +290,7 @@ class Node:
 
     @property
     def is_calm(self) -> bool:
-        """Whether the node needs no tick before `deadline_ms`."""
+        """Whether the node needs no tick before `deadline_ms`: it is led, and has no fast path."""
         votes_fast = self._state.membership.system.replicates_fast is not None
         return self._role.is_established and not self._role.is_resigning and not votes_fast
 
@@ -311,12 +312,10 @@ class Node:
         return self._journal.owed is not None
 
     def progress(self) -> DiskProgress:
-        """Return how far this replica has come. No peer was ever told of more."""
+        """Return the epochs and the end of the log: at least what any peer was ever told."""
         journal = self._journal
         end = journal.owed or journal.log.last
         return DiskProgress(journal.promised, journal.current_epoch, end.index)
-
-    # Inputs
 
     def tick(self, now_ms: int) -> None:
         """Note the time of a monotonic clock, and do what is due."""
@@ -419,7 +418,7 @@ class Node:
             self._role.resign(heir)
 
     def note_disk_progress(self) -> None:
-        """Note that the disk does not hang, although the log has to wait for it (L8)."""
+        """Note that the log's writes wait for another reason than a hung disk (L8 in `leader`)."""
         if isinstance(self._role, LeaderRole):
             self._role.note_disk_progress()
 
@@ -480,8 +479,6 @@ class Node:
             return NOTHING
         state.effects = Effects()
         return effects
-
-    # Epochs and roles
 
     def _hear_epoch(self, sender: int, message: Heartbeat | Prepare) -> None:
         """Refuse an older epoch, or promise a later one; then let the role answer (N1)."""
@@ -562,7 +559,7 @@ class Node:
     # The fast path: see `fast_path`
 
     def allow_windows(self) -> None:
-        """Open windows if this replica leads and has fast quorums. All members must know them."""
+        """Let a leader with fast quorums open windows. Call it only if all members support them."""
         role, fast = self._role, self._state.membership.system.replicates_fast
         if fast is not None and isinstance(role, LeaderRole):
             self._fast_path().lead(role)
@@ -587,7 +584,7 @@ class Node:
         self._fast_path().voting.offer(payload)
 
     def newest_votes(self, count: int) -> tuple[tuple[int, int], ...]:
-        """Return index and chain of the first votes beyond the end of the log."""
+        """Return index and checksum of the first undecided entries beyond the end of the log."""
         return tuple([(entry.index, entry.chain) for entry in self._journal.voted[:count]])
 
     def _fast_path(self) -> FastPath:

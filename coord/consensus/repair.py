@@ -1,22 +1,22 @@
 """Repair: how a replica gets back the entries that damage has cut off from its log.
 
-A stored entry may have been acknowledged, and may be committed with this copy in its quorum. So a
-replica never treats a damaged entry as absent. `HardState.reach` records where the log ended, and a
-replica whose log ends earlier *owes* the rest (`Journal.owed`).
+A replica may have acknowledged a stored entry, and the commit may depend on that copy. So a replica
+never treats a damaged entry as absent. `HardState.reach` records where the log ended, and a replica
+whose log ends earlier *owes* the rest (`Journal.owed`).
 
 M1. A replica that owes entries does not stand for election. It still promises, but its promise says
     what it owes, and a candidate does not rely on its log.
-M2. The replica follows a leader like any follower that is behind. That leader was elected by whole
-    logs, so it has every committed entry. The debt ends when entries of the current epoch make the
-    log as long as it was, or when a later history or a snapshot replaces the log.
+M2. The replica follows a leader like any follower that is behind. The election did not rely on the
+    damaged log, so that leader has every committed entry. The debt ends when entries of the current
+    epoch make the log as long as it was, or when a later history or a snapshot replaces the log.
 M3. The replica also keeps asking all members for the entries, because an election may need its log.
-    Any member that holds both ends of the gap sends the entries between them. The chains prove that
-    these are the lost entries, whatever became of their epoch. The replica restores them all at
-    once, and its log is then what it was at its last promise.
+    Any member that holds both ends of the gap sends the entries between them. The entries' running
+    checksums (*chains*) prove that these are the lost ones, whoever leads by now. The replica
+    restores them all at once, and its log is then what it was at its last promise.
 M4. The replica never gives up an entry by itself. A candidate may lead without the lost entries if
-    they cannot have been committed, or if its history ranks as high (C4); then M2 applies.
-    Otherwise an entry may be committed on absent replicas, and no leader is elected until one
-    returns.
+    they cannot have been committed, or if its log ranks as high as the lost one (C4 in
+    `candidate`); then M2 applies. Otherwise an entry may be committed on absent replicas, and no
+    leader is elected until one returns.
 """
 
 from collections.abc import Sequence
@@ -37,7 +37,6 @@ class LogRepair:
         self._node = node
         self._history: PartialHistory | None = None
         self._start = LogPrefix(0, 0)
-        """Where the log ended when `_history` was begun."""
         self._ask_ms = node.now_ms
 
     @property
@@ -68,7 +67,7 @@ class LogRepair:
             self._take(sender, message)
 
     def _answer(self, sender: int, message: Lost) -> None:
-        """Send the entries that a peer has lost, if this log or its votes hold both ends."""
+        """Send the lost entries, if this log or its fast-path votes have both ends of the gap."""
         node, journal = self._node, self._node.journal
         before, until = message.before, message.until
         if before.index >= until.index or not node.membership.knows(message.ensemble):

@@ -20,8 +20,8 @@ _Batch = tuple[Propose, int, int]
 class Progress:
     """What the leader knows of one member in this epoch, and what is in flight to that member.
 
-    Reports may arrive late, so `stored` only rises. A slow member costs the bytes in flight and no
-    more: when it reports, the leader sends more, from the disk if necessary.
+    Reports may arrive late, so `stored` only rises. The leader keeps no backlog for a slow member:
+    when it reports, the leader sends more, from the disk if necessary.
 
     Heartbeats detect loss. The answer to a heartbeat says how far the member's log is, and should
     cover every entry that was sent before that heartbeat.
@@ -77,7 +77,7 @@ class Progress:
         self._clear_in_flight()
 
     def has_begun_since(self, promise: Promise) -> bool:
-        """Tell whether the entries in flight already answer this promise or a later one."""
+        """Tell whether sending began in answer to this promise or a later one."""
         return self.flow is Flow.ENTRIES and promise.round <= self._started_round
 
     def await_snapshot(self) -> None:
@@ -160,7 +160,7 @@ class Replication:
                 self.progress[peer] = Progress(peer, self._limits.in_flight)
 
     def begin(self, progress: Progress, promise: Promise) -> None:
-        """Begin to send a member what it lacks, judging by the marks in its promise."""
+        """Begin to send a member what it lacks, judging by the log samples in its promise."""
         shared = [mark.index for mark in promise.marks if self._log.holds(mark)]
         if shared:
             progress.begin(max(shared), promise.round)
@@ -206,7 +206,8 @@ class Replication:
         index = self._journal.commit_index
         for progress in self.progress.values():
             if progress.flow is Flow.ENTRIES and progress.told_commit < index:
-                # otherwise the follower counts the commit itself (F7)
+                # A follower that was told of the leader's flush commits by itself (F7 in
+                # `follower`).
                 if progress.told_stored < index:
                     message = message or Commit(self._epoch, index)
                     self._node.send(progress.peer, message)

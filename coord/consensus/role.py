@@ -42,12 +42,14 @@ class PeerStatus:
 
     peer: int
     stored: int
-    """The member has stored the log up to here in this epoch; -1 until it has adopted the epoch."""
+    """The member has stored the log up to here; -1 until it has stored this leader's initial
+    log."""
     flow: Flow
     contact_ms: int
     """When the leader sent the latest heartbeat that the member has answered; -1 for none."""
     counts: bool
-    """Whether the member is a voter that was heard in this epoch with its admitted disk."""
+    """Whether the member is a voter, and has answered from the disk that the configuration
+    names."""
     disk_id: int = 0
     """0 until the member is heard in this epoch."""
     voted: int = -1
@@ -63,7 +65,7 @@ class WindowCounts:
         self.by_votes = 0
         """Those among them that the fast path decided."""
         self.collisions = 0
-        """Leader: windows that it closed because the votes for one index differed too much."""
+        """Leader: fast-path periods (*windows*) that it ended because the votes decided nothing."""
         self.settled = 0
         """Leader: entries that it appended itself when it closed a window."""
 
@@ -90,7 +92,6 @@ class Lead:
     end: int
     """The last index of that history."""
     promises: dict[int, Promise]
-    """The other voters' promises, by id."""
     committed: int
     """The history is known to be committed up to here."""
 
@@ -112,7 +113,6 @@ class NodeState:
         self.journal = journal
         self.disk: Disk = settings.id, settings.disk_id
         self.effects = Effects()
-        """The work that the driver takes next."""
         self.durable_sends: list[tuple[int, Message]] = []
         self.counts = WindowCounts()
         self.draw = draw
@@ -120,13 +120,13 @@ class NodeState:
         self.seen_epoch = 0
         self.abstains = False
         self.counting: set[int] = set()
-        """The peers that count commits themselves when they follow (F7)."""
+        """The peers that, as followers, commit without waiting for a Commit (F7 in `follower`)."""
         self.has_met_ensemble = False
         """Whether any peer since the start had the data of an ensemble."""
         self.handed_over = 0
         self.asked_to_stand: dict[int, int] = {}
-        """By peer: this replica's current epoch when it asked that peer to stand. A peer that has
-        not led since may be unable to, for example if only an uncommitted change names it."""
+        """By peer: this replica's current epoch when, as a candidate, it asked that peer to stand
+        instead. If no leader has come since, the peer may be unable to stand, and is skipped."""
         known = journal.configurations
         self._membership = Membership(known.in_force, settings, known.leaving)
 
@@ -140,7 +140,7 @@ class NodeState:
 
     @property
     def may_stand(self) -> bool:
-        """Whether this replica may stand for election (F6), or found an ensemble (C5)."""
+        """Whether this replica may stand for election (F6 in `follower`, C5 in `candidate`)."""
         membership = self.membership
         if membership.is_founding and not membership.other_voters and self.has_met_ensemble:
             return False
@@ -171,11 +171,9 @@ class Role:
     epoch: int
     """The promised epoch. A candidate or leader owns it."""
     deadline_ms: int
-    """When the next tick has work to do."""
     leader: int | None = None
     """The owner of the epoch, from its first message as leader until it falls silent."""
     is_resigning: bool = False
-    """Whether a leader is handing over."""
 
     @property
     def is_established(self) -> bool:
@@ -201,7 +199,7 @@ class Role:
         """Handle the passing of time."""
 
     def forgive_pause(self) -> None:
-        """Note that this process was paused, so the peers' silence until now means nothing."""
+        """Note that this process was stalled, so the peers' silence until now means nothing."""
 
     @abstractmethod
     def stored(self) -> Change | None:

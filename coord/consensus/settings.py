@@ -11,7 +11,7 @@ from coord.consensus.log import NOTHING_STORED, HardState
 from coord.frozen import frozen
 
 IDLE_HEARTBEATS: Final = 4
-"""The leader of an idle ensemble may let this many intervals pass between two heartbeats."""
+"""The leader of an idle ensemble may stretch its heartbeat interval by this factor."""
 
 
 @frozen(kw_only=True)
@@ -27,12 +27,12 @@ class Limits:
     uncommitted: int = 16 << 20
     """Proposed but not yet committed or stored. Beyond this, the driver holds back its clients.
 
-    It also bounds what a follower gathers and stores in one transaction to adopt an epoch.
+    So it also bounds the entries that a follower stores in one transaction for a new leader.
     """
     history: int = 32 << 20
     """Fetched by a candidate. A candidate that lacks more asks another voter to stand."""
     apply: int = 4 << 20
-    """Handed to the driver at once for applying. Only a restart has more to apply."""
+    """Handed to the driver at once for applying; the limit matters only after a restart."""
 
 
 @frozen(kw_only=True)
@@ -41,16 +41,15 @@ class NodeSettings:
 
     id: int = attrs.field(validator=and_(ge(1), le(REPLICA_MAX)))
     disk_id: int = attrs.field(validator=gt(0))
-    """Random, and durable before the first message is sent."""
+    """Identifies the data folder: random, and durable before the first message is sent."""
     members: tuple[EnsembleMember, ...]
     quorums: str
-    """The members, with disk ids 0, and their quorums count until the log has a configuration."""
+    """`members` (with disk ids 0) and `quorums` apply only until the log has a configuration."""
     heartbeat_ms: int = attrs.field(default=100, validator=gt(1))
-    """Interval of the leader's heartbeats."""
     election_ms: int = attrs.field(default=1000, validator=gt(1))
     """The election timeout: the silence after which a follower holds a pre-vote."""
     pause_ms: int = 60_000
-    """Fast path: the longest pause between two windows while writes keep colliding."""
+    """The longest time for which the fast path stays off because writes keep colliding."""
     limits: Limits = attrs.field(factory=Limits)
     genesis: bytes = b""
     """`Configuration.settings` of the first entry, if this replica founds the ensemble."""

@@ -1,1 +1,1 @@
-"""What one replica decides: consensus, operations and client connections joined; no I/O."""
+"""A replica's logic, without I/O: it serves clients, and passes their writes through consensus."""

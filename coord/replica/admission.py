@@ -1,25 +1,26 @@
 """Gives clients their sessions. A replica without a lease admits only clients that read.
 
-Rules (the code refers to their numbers):
+A replica has a *lease* while the leader keeps confirming it (`leases`). Rules:
 
-1. A session begins or resumes by a write, ATTACH, which needs a leader. While the replica has no
-   lease, new clients wait, because their requests would only pile up. So do the clients of
-   `local_sessions`, which need no write.
+1. A session begins or resumes by a logged write, ATTACH, which needs a leader. While the replica
+   has no lease, new clients wait, because their requests would only pile up. So do clients of
+   *local* sessions, which only this replica knows and which need no write.
 2. After `READ_ONLY_AFTER_MS` without a lease the replica is read-only. It closes the connections
    that ask for a session, so that they try another replica, unless their ConnectRequest accepts
-   read-only service. It also closes such clients if they have a session: they come back to read.
+   read-only service. Connected clients that accept read-only service are closed too, and reconnect
+   as read-only clients.
 3. A read-only replica lets a client read under its old session, which may have expired. It turns
    away a session that owns an ephemeral znode, because kazoo and Curator consider a lock held while
    they are connected. It refuses as expired a session that has ended, or was local to another
    replica; the client then begins a new one.
 4. No client sees an older state than it saw last. A client that is ahead of this replica gets its
    session by a write, even with `local_sessions`: once that write is applied here, so are all
-   earlier ones. If the client is still ahead then, it comes from an ensemble that this one has
-   replaced, and its session is refused as expired. If that session lives, this ensemble has lost
+   earlier ones. If the client is still ahead then, it comes from the ensemble before a restore. If
+   its session is unknown, it is refused as expired. If the session lives, this ensemble has lost
    writes that the client saw, and the replica closes the connection.
 5. When the lease is back, the replica cuts the read-only connections. Their clients come back and
    get sessions.
-6. A replica without a trusted state serves nobody.
+6. A replica whose state is damaged or wrong (`divergence`) serves nobody.
 7. The ATTACH of a client that has left is not sent again. That client has usually resumed its
    session at another replica, where the ATTACH would cut it off.
 
@@ -149,7 +150,8 @@ class Admission:
             if is_ahead or not self.local.is_for(request, state):
                 self._propose_attach(connection, request, state, now_ms)
                 return False
-            # An ATTACH would wait behind the backlog, too: clients that leave, leave their writes.
+            # Wait while too many writes are pending, as an ATTACH would. Otherwise clients could
+            # pile up writes by reconnecting: the writes of a closed connection stay pending.
             if self._origin.pending_bytes <= BACKLOG_BYTES and (
                 session := self.local.admit(connection, request.session_id, state)
             ):
@@ -161,8 +163,8 @@ class Admission:
     def _propose_attach(
         self, connection: Connection, request: ConnectRequest, state: StateMachine, now_ms: int
     ) -> None:
-        # A wrong password goes into the log as none: a backup lacks the key to tell it from a
-        # right one.
+        # Log a wrong password as an empty one. A backup that replays the log has no key to check
+        # passwords with, and would accept it.
         shown, key = request.password or b"", state.settings.password_key
         if shown and key and not hmac.compare_digest(password_of(key, request.session_id), shown):
             shown = b""
@@ -198,7 +200,7 @@ class Admission:
     def tick(
         self, state: StateMachine, connections: Iterable[Connection], now_ms: int
     ) -> list[Greeting]:
-        """Follow the lease; return the waiting clients, which the caller tries to `admit` again."""
+        """Enter or leave read-only service; return the waiting clients, to `admit` again."""
         if self._lease.holds(now_ms):
             self._lost_ms = -1
             self._end_read_only()  # rule 5
@@ -226,10 +228,11 @@ class Admission:
         self._lost_ms = now_ms
         self._end_read_only()
 
-    # ------------------------------------------------------------------- clients that have left
-
     def withdraw(self) -> None:
-        """Disarm the pending writes that must not be sent again because their clients have left."""
+        """Before pending writes are sent again, make no-ops of those that rule 7 forbids.
+
+        The writes of a local session whose client has left are marked to be refused.
+        """
         self._origin.revise(_as_sent_again)
 
     def applied_too_late(
@@ -250,13 +253,11 @@ class Admission:
             self.abandoned.add(session_id, attachment, host_of(connection.address))
 
     def _is_abandoned(self, session_id: int, attachment: int, state: StateMachine) -> bool:
-        """Whether a session lives, and has had no connection since this attachment."""
+        """Whether a session lives, and its connection number `attachment` was the last."""
         if session_id in self._activity.connections:
             return False
         session = state.session(session_id)
         return session_id in self.local if session is None else session.attachment == attachment
-
-    # ------------------------------------------------------------------------ read-only service
 
     def _begin_read_only(self, state: StateMachine, connections: Iterable[Connection]) -> None:
         """Close the clients that wait for their ATTACH, or can come back to read (rule 2)."""
@@ -281,7 +282,7 @@ class Admission:
     def _admit_to_read(
         self, connection: Connection, request: ConnectRequest, state: StateMachine, now_ms: int
     ) -> bool:
-        """A client without a session gets an id and a password that all read-only replicas take."""
+        """Admit a read-only client. A new one gets an id and password valid at every replica."""
         session_id = request.session_id
         if not request.read_only or request.last_zxid_seen > state.zxid:
             self._refusals.turn_away(connection)  # rules 2 and 4
@@ -313,7 +314,8 @@ class Admission:
             return session.attachment == BARRED
         if session_id in LOCAL_IDS:
             return session_id not in self.local
-        # The client has had a reply and is not ahead, so this state has seen its session begin.
+        # The client has had a reply and is not ahead of this state. So its session began in this
+        # state, and has ended since.
         return session_id < READ_ONLY_IDS and request.last_zxid_seen > 0
 
     def _owns_nothing(self, session_id: int, state: StateMachine) -> bool:
@@ -327,7 +329,8 @@ class Admission:
 def answer_read_only(connection: Connection, xid: int, opcode: int, zxid: int) -> bool:
     """Answer a read-only client's request, unless it is a read or auth; return whether it did."""
     if opcode == OpCode.PING:
-        connection.answer_ping(xid, zxid)  # needs no lease: it vouches for no session
+        # needs no lease: a read-only connection keeps no session alive
+        connection.answer_ping(xid, zxid)
     elif opcode == OpCode.CLOSE_SESSION:
         connection.write(encode_reply(xid, zxid, 0), 1)
         connection.finish()

@@ -17,7 +17,6 @@ from coord.wire.opcodes import EXCHANGES, OpCode
 from coord.wire.requests import AlterRequest, ErrorReply
 
 Entry = dict[str, Any]
-"""One change, as a JSON object."""
 Audit = Callable[[Entry], None]
 
 OPERATIONS: Final = {
@@ -80,7 +79,6 @@ def _changes(
 
 
 def _told(request: Any, reply: Any) -> Entry:
-    """Return the path of a change, and its new ACL."""
     path = getattr(reply, "path", None) or getattr(request, "path", None)
     told: Entry = {} if path is None else {"path": path[:PATH_CHARACTERS_MAX]}
     acl = getattr(request, "acl", None)

@@ -1,17 +1,18 @@
-"""Decides when a client must wait: its requests are parked, or its socket is not read at all.
+"""Decides when a client must wait: its requests are *parked* unprocessed, or it is not read from.
 
-Rules:
+A *portion* is how many bytes of replies a client may have unsent. Once in each round of the
+replica's loop, the waiting clients get a *turn*. A *long reply* is built over several turns. Rules:
 
 1. A client is answered only as fast as it reads. While it has a portion unsent, a long reply being
-   built or a sync unanswered, its further requests are parked unprocessed; pings, auth and events
-   overtake them. So replies take memory only as the client reads them.
-2. Parked requests are handled in order, one portion of each client in turn. No client waits for
+   built or a sync unanswered, its further requests are parked; pings, auth and events overtake
+   them. So replies take memory only as the client reads them.
+2. Parked requests are handled in order, one portion for each client in a turn. No client waits for
    more than a few milliseconds of other clients' replies.
 3. When too much is unsent over all clients, the portion becomes small. No client stalls because
    others do not read.
 4. The replica stops reading from a client whose requests, or unsent events, are over its budget.
-   But some clients finish sending a request before they read again. So the replica reads a little
-   more from a client that reads nothing, as long as there is room.
+   But some clients finish sending a request before they read again, which would deadlock. So,
+   memory permitting, the replica reads a little more from a client that reads nothing.
 5. While too many writes are pending, a client with a pending write may not begin another. Each
    client may always have one, so none stalls because of the others.
 6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
@@ -36,17 +37,17 @@ PARKED_BYTES_MAX: Final = 64 << 20
 UNSENT_BYTES_MAX: Final = 24 << 20
 """Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
-"""With this much unsent, no long reply is begun: one can be half as long."""
+"""With this much unsent, no long reply is begun: a single one can add half as much again."""
 PORTION_BYTES: Final = 16 << 10
 """The small portion: a hundred small replies, or one large one."""
 TURN_BYTES: Final = 4 << 20
-"""Replies in one turn, over all clients, plus PARKED_BYTES for each request: a few ms of work."""
+"""Reply bytes in one turn, a few ms of work. Each request counts as PARKED_BYTES more."""
 OWED_BYTES_MAX: Final = 1 << 20
-"""Estimated replies to one client's reads between its writes: such reads cannot be parked."""
+"""Limit on the estimated replies to one client's reads that are queued between its writes."""
 TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 STEP_MS: Final = 1000
-"""The most that one tick counts against a client: a pause of this process is not its fault."""
+"""A tick counts as this long at most: a stall of this process must not cut clients off."""
 READS_NOTHING: Final = "it has not read its replies for its whole session timeout"
 DELETE: Final = int(OpCode.DELETE)
 SET_ACL: Final = int(OpCode.SET_ACL)
@@ -75,21 +76,19 @@ class BackPressure:
         self._pending_bytes_max = PENDING_BYTES_MAX
         self._is_urgent = False
         self._answered_bytes = 0
-        """Since the last turn began."""
         self._unsent_bytes = self._parked_bytes = 0
         """Of all waiting connections, when they were last added up."""
         self._costly_ms = self._costly_round_ms = 0
         self._ticked_ms = 0
 
-    # --------------------------------------------------------------------------------- decisions
-
     def may_write(self, request: InFlightRequest, frame: bytes, machine: StateMachine) -> bool:
-        """Whether a write may join a queue that is not empty; also sets `request.reads_bytes`."""
+        """Whether a write may queue behind unanswered requests; sets `request.reads_bytes`."""
         if self._has_many_writes:
             return False
         connection = request.connection
         if type(connection.queue[-1]) is bytes:
-            # Once the write is sent, the reads before it cannot be parked: they must not see it.
+            # The reads before this write must not see it. So once it is sent, they can no longer be
+            # parked, and their replies will need memory.
             for item in reversed(connection.queue):
                 if not isinstance(item, bytes):
                     break
@@ -97,7 +96,7 @@ class BackPressure:
         elif request.opcode not in (DELETE, SET_ACL):
             return True
         if request.opcode in (DELETE, SET_ACL):
-            # An entry is bounded by the bytes of its requests, but 1,000 of these can read 1 GiB.
+            # These requests are short, but applying them reads the znode: 1,000 can read 1 GiB.
             size = _target_bytes(frame, machine)
             request.reads_bytes += size * OWED_BYTES_MAX // TOUCHED_BYTES_MAX
         return connection.owed_bytes + request.reads_bytes <= OWED_BYTES_MAX
@@ -121,12 +120,10 @@ class BackPressure:
         return is_at_limit or self._origin.pending_bytes > self._pending_bytes_max  # rule 5
 
     def _must_pause(self, connection: Connection) -> bool:
-        """Whether a client is over its own budget, or has a share in an excess of all clients."""
+        """Whether a client is over its own limits, or adds to a total that is over its limit."""
         if connection.over_budget or (connection.queue and self._has_many_writes):
             return True
         return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
-
-    # --------------------------------------------------------------------------- beginning to wait
 
     def check(self, connection: Connection) -> None:
         """Stop reading from a connection that has sent too much."""
@@ -144,7 +141,7 @@ class BackPressure:
         self.waiting[connection] = None
 
     def answered(self, size: int) -> None:
-        """Count the replies that one client got at once: others may have to take turns."""
+        """Count replies that were made outside a turn; after too many, make the portion small."""
         self._answered_bytes += size
         if self._answered_bytes > TURN_BYTES:
             self.portion = PORTION_BYTES
@@ -170,8 +167,6 @@ class BackPressure:
         else:
             self.sliced.begin(connection, reply)
             self._answered_bytes += TURN_BYTES // 4  # for its first slice
-
-    # ------------------------------------------------------------------------------- taking turns
 
     @property
     def are_due(self) -> bool:

@@ -4,14 +4,16 @@ One change at a time, the leader:
 
 1. promotes a learner that has caught up;
 2. readmits a voter that lost its disk, if the intact disks can commit that. The new disk must have
-   caught up, and have answered alone for STEADY_MS: two processes with one id would take turns. If
-   it appeared while the old disk was connected, a configuration file may have been copied to
-   another host. The leader then waits for longer than a restart takes;
+   caught up, and be the only one to answer under its id for STEADY_MS: else two processes with one
+   id would keep replacing each other. If it appeared while the old disk was connected, it may be a
+   second host with a copied configuration file. The leader then waits RIVAL_STEADY_MS, so that the
+   old disk can return from a restart;
 3. records the addresses of a replica that has moved. Each replica sends its own whenever it begins
-   to follow. If its file says only where it listens, the other replicas send what their files say.
+   to follow. If its configuration file has only an address to listen on, such as 0.0.0.0, the other
+   replicas send the address that their files have for it.
 
-These changes are safe at any time. They wait while a member runs the first release, which does not
-know such entries, or is away and may run it. A member that is away can be removed.
+These changes are safe at any time. They wait while a member runs, or is away and may run, coord's
+first release, which cannot apply them. A member that is away can be removed.
 """
 
 import contextlib
@@ -65,7 +67,7 @@ STEADY_MS: Final = 2000
 RIVAL_STEADY_MS: Final = 20_000
 """The same for a disk that appeared while another one with its id was connected."""
 _HEIR: Final = lazy_pattern(r"leader=(\d{1,3})")
-"""A request to hand the lead over; it travels like a change of the configuration."""
+"""A request to hand the lead over to a replica. It comes in the `joining` field of an ALTER."""
 _ROLES: Final = {
     MemberRole.VOTER: "votes",
     MemberRole.OBSERVER: "observes",
@@ -93,15 +95,12 @@ class Changes:
         self._links = links
         self._settings = settings
         self._silence_ms = settings.node.election_ms
-        """A member that has not answered for this long is away."""
         self._tell = tell
         self._heard: dict[int, tuple[int, int]] = {}
         """By member: the disk that answers, and since when."""
         self._looked_ms = 0
         self._placed: dict[int, MemberAddresses] = {}
-        """The addresses that replicas have sent, until the configuration has them."""
         self._asked: deque[tuple[int, ChangeRequest, int]] = deque()
-        """The unanswered requests, each with its replica and its time of arrival."""
 
     def ask(self, replica: int, request: ChangeRequest, now_ms: int) -> None:
         """Queue the request of a client at `replica`."""
@@ -112,12 +111,12 @@ class Changes:
     ) -> Iterator[tuple[int, ChangeReply]]:
         """Answer the queued requests in order; return each reply with the replica that it goes to.
 
-        A reconfig waits up to an election timeout for the previous change to end: its client may
-        have seen that change answered, or the leader may have begun it. If that change has removed
-        this leader, the request goes back to be sent to the next one.
+        A reconfig waits up to an election timeout for the previous change to end: a refusal would
+        surprise a client that saw that change answered, or knows nothing of it. If that change has
+        removed this leader, the request goes back to be sent to the next one.
         """
         if applied_index < self._newest.index <= self._node.commit_index:
-            return  # the state lacks the version that a request is checked against
+            return  # apply the newest configuration first: requests are checked against its version
         version, levels = machine.configuration_version, {}
         if machine.settings.format_level < SEVENTH_RULES:
             levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
@@ -147,8 +146,8 @@ class Changes:
     ) -> ChangeReply:
         """Carry out a request.
 
-        `version` is that of the configuration's znode. `levels` has the format levels of the
-        members that may not know such entries, and 0 for those that are away.
+        `version` is that of the configuration's znode. `levels` lists the members that may run the
+        first release: the format level of each, or 0 if it is away.
         """
         self._note_disks(now_ms)
         if request.opcode == OpCode.ALTER:
@@ -164,7 +163,7 @@ class Changes:
     def _alter(
         self, request: ChangeRequest, version: int, levels: Mapping[int, int]
     ) -> ChangeReply:
-        """The same for coord's own clients, which get the reason of a refusal, and dry runs."""
+        """Carry out an ALTER, coord's own reconfig: it has dry runs, and explains a refusal."""
         asked, _ = jute.decode(AlterRequest, request.request)
         before = after = self._newest
         index, refusal, is_busy = 0, "", False
@@ -186,7 +185,6 @@ class Changes:
     def _judge(
         self, wanted: ReconfigRequest, version: int, levels: Mapping[int, int], *, forgives: bool
     ) -> Configuration:
-        """Return the configuration to propose; raises _RefusedError."""
         if any(levels.values()):
             raise _RefusedError(ReconfigDisabled, "a member still runs the first release")
         if wanted.config_id not in (-1, version):
@@ -299,10 +297,11 @@ class Changes:
                 self._placed.clear()
 
     def raise_level(self) -> None:
-        """Propose the newest format level that all members know, if it is above the present one.
+        """Propose a newer format level (the rules for applying entries), if all members know it.
 
-        Each member names its level in its Hello. The new level applies from its entry on, at every
-        replica. There is no way back: a release that does not know the level exits with one line.
+        Each member names its level when it connects. The new level applies from its entry on, at
+        every replica. There is no way back: a release that does not know the level exits with an
+        error.
         """
         node, configuration = self._node, self._newest
         if not node.may_change:
@@ -322,7 +321,7 @@ class Changes:
         }
 
     def address_messages(self, leader: int, level: int, *, own: bool) -> list[object]:
-        """Return what tells the leader the addresses in this replica's file (rule 3).
+        """Return messages that tell the leader the addresses in this replica's file (rule 3).
 
         `own` includes this replica's address. A leader of the first release would understand none.
         """
@@ -350,7 +349,8 @@ class Changes:
     def _disks(self) -> dict[int, int]:
         """Return the disks of the members that have caught up, and know that they are members.
 
-        A replica that was removed and added again at once may be about to exit.
+        A member must have stored the newest configuration. Otherwise it may have been removed and
+        added again, know only of the removal, and be about to exit.
         """
         now = self._newest
         least = max(now.index, self._node.last_index - BEHIND_MAX)
@@ -404,7 +404,7 @@ def news_in(configuration: Configuration, before: Configuration | None) -> Itera
 
 
 def _dialable(ruling: str, own: str) -> str:
-    """Return the configuration's address, unless only the one from this replica's file works."""
+    """Return the configuration's address, or `own` if the former is only for listening on."""
     is_better = own and is_for_listening(ruling) and not is_for_listening(own)
     return own if is_better else ruling
 

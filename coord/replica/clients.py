@@ -3,8 +3,9 @@
 Rules (the code refers to their numbers):
 
 1. A connection's replies leave in the order of its requests. Each bears the zxid of its write, or
-   of the state when it leaves, so zxids never decrease. Writes behind an unanswered sync wait,
-   because reads in between must not see them. Pings, events and auth replies may overtake.
+   of the state when it leaves, so zxids never decrease. A write that follows an unanswered sync is
+   not sent yet: a read between the two is answered after the sync, and must not see that write.
+   Pings, events and auth replies may overtake.
 2. Applying an operation sends its watch events, then its reply, then the replies to the reads that
    are queued behind it. Only then is the next operation applied.
 3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
@@ -12,7 +13,8 @@ Rules (the code refers to their numbers):
 4. Every queue is bounded: see `connections`, `back_pressure` and `memory`.
 5. A client that was silent for its whole timeout is cut off, not answered: its session may be about
    to expire, and a reply would claim that it lives. The session survives if the client resumes it
-   before the expiry is applied, because an expiry names the attachment that was silent.
+   before the expiry is applied, because an expiry names the *attachment*, the number of the
+   session's connection, and resuming raises that number.
 """
 
 from collections import deque
@@ -84,7 +86,7 @@ CHECKS_PER_MS: Final = 20
 
 
 class Clients(Audience):
-    """The client connections of one replica, and the audience of its state machine.
+    """The client connections of one replica. The state machine tells it what each write did.
 
     `admission` gives a connection its session, `back_pressure` decides when a request must wait,
     and `memory` and `long_requests` bound what all connections hold together.
@@ -130,15 +132,12 @@ class Clients(Audience):
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
-        """When a client last sent a request other than a ping."""
         self.latency = Latency()
         self.deletions: deque[tuple[bytes, int, int]] = deque(maxlen=limits.deletions_kept)
         """Path, zxid and time of the newest deletes, which tell when a lock changed hands."""
         self._keeps_deletions = limits.deletions_kept > 0
         self._received_count = self._sent_count = 0
-        """Requests and replies that no open connection counts any more."""
-
-    # ------------------------------------------------------------------ connections come and go
+        """Requests and replies of closed connections, and from before a reset of the counts."""
 
     def opened(self, transport: Transport, address: str, shown: tuple[Id, ...] = ()) -> Connection:
         """Accept a client at `address` (host:port); `shown` is what its certificate names."""
@@ -174,10 +173,8 @@ class Clients(Audience):
         for connection in list(self.connections):
             connection.abort()
 
-    # ------------------------------------------------------------------------------- requests
-
     def received(self, connection: Connection, data: bytes) -> None:
-        """Handle bytes from a client; b"": the requests that it sent before it had its session."""
+        """Handle bytes from a client. With b"", handle what it sent before it had its session."""
         unsent_bytes = connection.outbox_bytes
         try:
             events = connection.receive(data, self.now_ms)
@@ -248,8 +245,9 @@ class Clients(Audience):
     def _read(self, connection: Connection, xid: int, opcode: int, frame: bytes, zxid: int) -> None:
         """Answer a read from the present state, whose zxid is `zxid`."""
         if len(frame) >= PART_BYTES_MIN and opcode in SET_WATCHES:
-            # More parts may follow. If the connection breaks before them, the client resumes from
-            # the newest zxid that it saw, and would miss earlier changes under its other watches.
+            # A long setWatches may be one of several. If the connection breaks before the others,
+            # the client resumes from the newest zxid that it saw, and would miss earlier changes
+            # under the remaining watches. So this reply bears no newer zxid than the request.
             zxid = min(zxid, RELATIVE_ZXID.unpack_from(frame, BODY_AT)[0])
         try:
             if opcode in (GET_DATA, EXISTS):
@@ -370,8 +368,6 @@ class Clients(Audience):
         else:
             connection.write(encode_reply(xid, self.machine.zxid, code), 1)
 
-    # ---------------------------------------------------------------------- requests that waited
-
     def _answer(self, request: InFlightRequest, error: int) -> None:
         """Answer a queued request with an empty body, as soon as it is first in its queue."""
         request.answer = error, b""
@@ -408,7 +404,7 @@ class Clients(Audience):
         self.back_pressure.served(connection, begun, connection.outbox_bytes - unsent_bytes)
 
     def barrier_passed(self, request: InFlightRequest, body: bytes) -> None:
-        """Answer a sync or a late ping: this replica has applied all that was committed before."""
+        """Answer a sync, or a ping that came without a lease: all earlier commits are applied."""
         if request.opcode == PING:
             request.connection.answer_ping(request.xid, self.machine.zxid)
         else:
@@ -443,8 +439,6 @@ class Clients(Audience):
         if self.commands.waiting:
             self.back_pressure.hurry()
 
-    # ----------------------------------------------------------------------------- time passes
-
     @property
     def are_waiting(self) -> bool:
         """Whether a client waits for its session or for its turn."""
@@ -467,7 +461,7 @@ class Clients(Audience):
                 self.pending_changes.pause(request.connection, now_ms)
                 self.back_pressure.check(request.connection)
         self.long_requests.tick(now_ms)
-        self.memory.grown(0)  # parked requests may have set watches
+        self.memory.grown(0)  # check the memory budget: parked requests may have set watches
         for session_id in self.back_pressure.tick(now_ms, self.disk_reserve.under_way_bytes_max):
             self.activity.keep_alive(session_id, now_ms)
         self.barriers.tick(self.lease, now_ms)
@@ -477,7 +471,7 @@ class Clients(Audience):
         has_lease = self.lease.holds(now_ms)
         if has_lease and now_ms < self._next_check_ms:
             return
-        # Each connection times how long the lease has been lost, so skip no tick without a lease.
+        # A connection counts its time without a lease from the first check, so skip none then.
         self._next_check_ms = now_ms + len(self.connections) // CHECKS_PER_MS if has_lease else 0
         for connection in list(self.connections):
             if not connection.is_overdue(now_ms, has_lease=has_lease):
@@ -586,5 +580,5 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 
 
 def _close_without_watches(connection: Connection) -> None:
-    """Clients ignore the error of a setWatches, and would wait for events that never come."""
+    """Close the connection: clients ignore a setWatches error, and would await events in vain."""
     connection.finish("it restores more watches than one connection may have")

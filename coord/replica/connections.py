@@ -1,8 +1,9 @@
 """One client's connection: its session, and the queue of its unanswered requests.
 
 Replies leave in the order of the requests. A write or a sync is queued as an `InFlightRequest`. A
-read behind one is queued as its frame, and is answered right after it, before the next operation is
-applied. Pings are not queued. A request that cannot begin yet is parked: see `back_pressure`.
+read that follows such a request is queued as raw bytes (its *frame*), and is answered right after
+that request, before the next write is applied. Pings are not queued. A request that cannot begin
+yet is *parked* in a second queue: see `back_pressure`.
 
 Only a connection's own methods change its fields.
 """
@@ -28,7 +29,7 @@ QUEUE_BYTES_MAX: Final = 4 << 20
 PARKED_BYTES: Final = 1 << 10
 """What a parked request counts for beside its own bytes, so that about 4000 can be parked."""
 OUTBOX_PAUSE_BYTES: Final = 256 << 10
-"""With this much unsent, further requests are parked: the kernel holds enough for any network."""
+"""With this much unsent, further requests are parked: the kernel has enough to send."""
 OUTBOX_STOP_BYTES: Final = 4 << 20
 """With this much unsent, the connection is not read from: pings would still add to it."""
 KEPT_PAUSE_BYTES: Final = 64 << 10
@@ -86,13 +87,13 @@ class Connection(Outbox):
         """The unanswered sync in the queue; all requests behind it are parked."""
         self.parking = False
         self.parked: deque[bytes] = deque()
-        """They count in `queue_bytes`."""
+        """The parked requests; they count in `queue_bytes`."""
         self.paused = False
         """Whether the driver must not read from the socket."""
         self.long_bytes = 0
         """The length of the request for which `LongRequests` has reserved room."""
         self.stops = 0
-        """The number of reasons to pause it other than its own budget."""
+        """How many reasons to pause this connection there are, beside its own limits."""
         self.unread_bytes = 0
         """The socket's backlog at the last tick while it was paused."""
         # A connection ends in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each implies the
@@ -109,13 +110,11 @@ class Connection(Outbox):
         self.resumed_zxid = 0
         """The newest zxid that the client has seen in the session that it resumes."""
         self.is_local = self.is_read_only = self.accepts_read_only = False
-        """See `local_sessions` and `admission`."""
+        """Local: only this replica knows the session. For read-only service see `admission`."""
         self.head = b""
-        """Start of every operation of this connection: session, attachment, identities."""
+        """The bytes that begin each of its writes in the log: session, attachment, identities."""
         self.lease_lost_ms = -1
-        """When this connection first found the replica without a lease; -1: the lease holds."""
-
-    # -------------------------------------------------------------------------------- its session
+        """Since when the leader has not confirmed this replica (no lease); -1: it has a lease."""
 
     def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
         """Note the client's ConnectRequest and the timeout that it is granted."""
@@ -124,10 +123,10 @@ class Connection(Outbox):
         self.accepts_read_only = read_only
 
     def attach(self, session_id: int, attachment: int, now_ms: int) -> None:
-        """Give the connection its session; attachment 0 is a local session."""
+        """Give the connection its session. `attachment` numbers its connections; 0: it is local."""
         self.is_local = not attachment
         if attachment:
-            self.queue.popleft()  # the ATTACH
+            self.queue.popleft()  # the request for the session
         self.session_id = self.caller.session_id = session_id
         self.attachment = attachment
         self.heard_ms = now_ms
@@ -154,14 +153,12 @@ class Connection(Outbox):
         """Count the client as heard, though nothing was read from it."""
         self.heard_ms = now_ms
 
-    # ------------------------------------------------------------------------------- its requests
-
     def receive(self, data: bytes, now_ms: int) -> list[ServerEvent]:
         """Return the requests that these bytes complete; raises FrameError."""
         if self.ending:
             return []
         if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
-            self.abort()  # rule 5 of `clients`
+            self.abort()  # its session may be about to expire (rule 5 of `clients`)
             return []
         self.heard_ms = now_ms
         events = cast("list[ServerEvent]", self.protocol.receive(data))  # compiles to faster code
@@ -228,8 +225,6 @@ class Connection(Outbox):
                 self.finish()
         return None
 
-    # --------------------------------------------------------------------------- when it must wait
-
     def pause(self) -> None:
         """Stop reading from the socket."""
         self.paused = True
@@ -294,11 +289,9 @@ class Connection(Outbox):
         self.parking = False
 
     def hold(self, reply: SlicedReply) -> None:
-        """Also park new requests while a long reply is being built."""
+        """Hold later output behind a long reply that is being built, and park new requests."""
         super().hold(reply)
         self.parking = True
-
-    # ------------------------------------------------------------------------------- how it ends
 
     def finish(self, fault: str = "") -> None:
         """Ignore further requests, and close once everything is sent."""
@@ -312,7 +305,7 @@ class Connection(Outbox):
         super().abort(fault)
 
     def is_overdue(self, now_ms: int, *, has_lease: bool) -> bool:
-        """Whether the greeting, the sending of the last reply or the lease is overdue."""
+        """Whether the client has taken too long to connect or read, or the lease is long lost."""
         if self.close_when_sent:
             if self.finishing_ms < 0:
                 self.finishing_ms = now_ms
@@ -331,8 +324,8 @@ class Connection(Outbox):
     def is_heard(self) -> bool:
         """Whether the client shows signs of life though nothing is read from it.
 
-        It does if it reads its replies: some clients send nothing meanwhile. A paused client also
-        does if it keeps sending, or waits for this replica.
+        A client that reads its replies is alive: some send nothing meanwhile. So is a paused client
+        that keeps sending, or that waits for this replica.
         """
         if self.has_taken:
             return True
@@ -372,7 +365,7 @@ class SessionActivity:
         self.heard: set[int] = set()
         self.attached: set[int] = set()
         self.ended: set[int] = set()
-        """The tracker empties these three sets."""
+        """The sessions heard, attached and ended since the tracker last emptied these sets."""
 
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""

@@ -2,19 +2,20 @@
 
 A disk that fills during a commit stops its replica, so a reserve is kept free. Below the reserve,
 create, setData, setACL and a multi with one of them are answered with QuotaExceeded. Reads,
-deletes, sessions, reaping and changes of the configuration go on.
+deletes, sessions, the removal of containers and TTL nodes, and changes of the configuration go on.
 
 Rules:
 
 1. Each replica checks its own disk and refuses only its own clients. One full disk does not stop an
    ensemble that has a replication quorum with room.
-2. The leader's echoes make all replicas refuse while the recently heard replicas with room contain
-   no replication quorum. Every write also lands on the short disks, and if those failed, not even a
-   delete could be committed.
-3. Free pages in the tree's file count as room: the file never shrinks, so deletes free nothing
-   else. But half of the reserve must be free on the volume itself, because long values may not fit
+2. If the live replicas with room are no replication quorum, the leader tells all replicas to
+   refuse. Every write also lands on the short disks; if those filled up, not even a delete could be
+   committed.
+3. Free pages in the tree's file count as room: the file never shrinks, so that is all that a delete
+   frees. But half of the reserve must be free on the volume itself, because long values may not fit
    into the gaps.
-4. The memtable counts as written: the next checkpoint stores it, whatever is refused until then.
+4. The memtable, the tree's changes in memory, counts as used space: the next checkpoint writes it
+   to the disk in any case.
 5. If the log has its own volume, each volume has a reserve, and one short volume is enough to
    refuse writes.
 6. Writes that were accepted before the shortage still reach the disk. So the pending writes are
@@ -32,9 +33,9 @@ it frees any page."""
 RESERVE_SHARE: Final = 8
 """On a small volume, the reserve is one eighth of it."""
 UNDER_WAY_SHARE: Final = 8
-"""Pending writes may take one eighth of the reserve: every replica stores those of all origins."""
+"""Pending writes may take one eighth of the reserve: a disk gets every replica's writes."""
 CHANGES_MAX: Final = 20
-"""The newest changes are kept until they are logged."""
+"""At most this many `RoomChange`s wait to be logged."""
 MIB: Final = 1 << 20
 ENSEMBLE: Final = "the disks"
 SHORT_ENSEMBLE: Final = (
@@ -132,7 +133,6 @@ class DiskReserve:
         """Never measured if the log is on the volume of the data folder."""
         self.volumes = (self.data, self.log)
         self.is_ensemble_short = False
-        """The leader says that no replication quorum has room."""
         self.is_refused = False
         """Whether writes that take room are refused; a field, because every write checks it."""
         self._changes: deque[RoomChange] = deque(maxlen=CHANGES_MAX)
@@ -153,7 +153,7 @@ class DiskReserve:
         self.is_refused = self.is_short or self.is_ensemble_short
 
     def told(self, *, is_ensemble_short: bool) -> None:
-        """Take what the leader's echo says (rule 2)."""
+        """Note whether the leader says that no replication quorum has room (rule 2)."""
         if is_ensemble_short != self.is_ensemble_short:
             sentence = SHORT_ENSEMBLE if is_ensemble_short else ROOMY_ENSEMBLE
             self._changes.append(RoomChange(ENSEMBLE, is_ensemble_short, sentence))

@@ -1,7 +1,7 @@
 """Detects a replica whose state differs from the others', and reloads its state.
 
-Every report gives the leader the digest of its sender's state, and the leader keeps its own digests
-of recent entries. A wrong state stays wrong, so the newest comparison counts.
+Each replica regularly reports a checksum of its state, the *digest*. The leader compares it with
+its own digest after the same entry. A wrong state stays wrong, so the newest comparison counts.
 
 D1. The leader reloads its own state when more replicas differ from it than agree, itself included.
     So one replica alone cannot outvote the leader.
@@ -15,8 +15,8 @@ acknowledges. But it serves no client, applies nothing, writes no checkpoint and
 asks the leader for a snapshot until it has one:
 
 D4. The replica trusts a complete snapshot if its log holds the snapshot's last entry, committed and
-    flushed, and all entries after that. The log then names the new tree, and the later entries are
-    applied to it. The entries and the promises are not touched.
+    flushed, and all entries after that. The replica then durably switches to the new tree, and
+    applies the later entries to it. The entries and the promises are not touched.
 D5. If the log ends before the snapshot, the replica is simply far behind, and
     `Node.snapshot_received` decides.
 """
@@ -31,9 +31,9 @@ from coord.replica.messages import TreeRequest, encode
 from coord.replica.transfers import SnapshotStore
 
 WAIT_MS: Final = 2000
-"""Reports arrive every 100 ms."""
+"""The longest wait of rule D3; reports arrive every 100 ms."""
 ASK_EVERY_MS: Final = 500
-"""The leader may have to write a checkpoint before it can answer."""
+"""How often to ask for a snapshot; the leader may have to write a checkpoint first."""
 
 
 class StateDiffersError(Exception):

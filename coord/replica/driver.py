@@ -1,4 +1,4 @@
-"""What a replica is started with, and what it needs from the driver that runs it."""
+"""A replica's settings, and what it needs from its *driver*: the code that does its I/O."""
 
 from collections.abc import Callable
 from typing import Protocol
@@ -39,10 +39,11 @@ class ClientLimits:
     abandoned_max: int = 100_000
     """Sessions that clients have left behind. Each takes about 800 bytes at the leader."""
     memory_bytes_max: int = 1 << 30
-    """For all connections: half of what the manual asks for, or five million watches."""
+    """For all connections together: half of the 2 GiB advised for a replica, or 5 million
+    watches."""
     busy_ms: int = 10
-    """A round that has taken this long applies no further entry, and gives no client a second
-    costly read."""
+    """A round of the loop that has taken this long applies no further entry, and gives no client a
+    second costly read."""
     deletions_kept: int = 0
     """Recent deletes that are remembered for the console; 0: none."""
 
@@ -70,7 +71,7 @@ class ReplicaSettings:
     audit: Audit | None = None
     """Takes the audit log's entries; None: there is no audit log."""
     budget: Budget = BUDGET
-    """The same at all replicas; a simulation has a smaller one."""
+    """How many znodes one entry may touch. All replicas must agree; a simulation lowers it."""
 
 
 @frozen(kw_only=True)
@@ -81,7 +82,7 @@ class RecoveredState:
     """The number of this process; each later process of the replica has a greater one."""
     log: LogReader
     hard: HardState
-    """Its commit index covers all that is applied."""
+    """The epochs and the commit index, which covers all that is applied."""
     store: Store
     """The state at the last checkpoint."""
     applied: LogPosition
@@ -112,10 +113,10 @@ class Driver(Protocol):
         """Note that an entry of `size` bytes was applied."""
 
     def install(self) -> Store:
-        """Open the tree that the log names now, in place of the present one."""
+        """Switch to a received snapshot's tree, which the log's files now refer to."""
 
     def name_tree(self, name: str) -> None:
-        """Make the log name a received tree, durably, in place of an untrusted one."""
+        """Record durably in the log's files that a received tree replaces the untrusted one."""
 
     def answer_command(self, word: str) -> bytes | Slices:
         """Return the answer to a four-letter word."""

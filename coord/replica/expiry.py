@@ -1,7 +1,8 @@
 """Decides when a session is overdue, and how old a container or TTL node is.
 
-The leader judges sessions by the reports of all replicas. T is a session's timeout, L is half a
-tick. A session's home is the replica that reported it last.
+Each replica regularly reports to the leader which sessions it has heard from. T is a session's
+timeout, L is half a tick. A session's *home* is the replica that reported it last. A session
+*attaches*, by a logged write, whenever its client connects.
 
 1. A session is overdue when its home sends a report without it, T or more after the last report
    with it. Both times are of the home's clock, so no two clocks are compared. T must have passed on
@@ -11,12 +12,12 @@ tick. A session's home is the replica that reported it last.
    report a session when it attaches, and all their sessions to each new leader. A session without a
    home is overdue T + 2L after it attached or the epoch began. But a replica that has not applied
    the attachment may still turn out to be the home. So the time counts from the last report of such
-   a replica, though at most T later: no client waits longer for its connection.
+   a replica. That adds T at most, because no client waits longer than T to connect.
 4. Silence counts only while a client could have been heard. If the leader was paused or had no
    quorum for a time P > L, no client could resume its session anywhere. The leader then shortens
    every silence by 2P: once for the pause, and once more because clients that failed meanwhile have
    backed off. After a long pause, every session has all of T again.
-5. The same holds for the sessions of a home that was paused, which shows in its reports' times.
+5. Rule 4 also applies to the sessions of a home that was paused: its reports then have a gap.
 
 Rule 4 does not simply restart all timeouts: on a machine that often pauses briefly, the sessions of
 dead clients would live for ever.
@@ -32,7 +33,7 @@ from coord.frozen import define
 PRECISION: Final = 256
 """The age of a write is known to 1/256 of itself."""
 NOTES_MAX: Final = 4096
-"""Enough for years at that precision."""
+"""The most (zxid, time) pairs that `WriteAges` keeps: enough for years at that precision."""
 
 
 @define
@@ -47,7 +48,6 @@ class _Watched:
     attached_index: int
     """The entry of its newest attachment; 0 if that was before this epoch."""
     look_ms: int
-    """When to check it next."""
 
 
 @define
@@ -148,7 +148,7 @@ class SessionExpiry:
             deadline_ms = self._deadline(watched, now_ms)
             is_overdue = deadline_ms <= now_ms
             if is_overdue:
-                # A newer attachment may make the expiry fail, so the session stays watched.
+                # Keep watching: the expiry fails if the session attaches again first.
                 deadline_ms = now_ms + watched.timeout_ms
             watched.look_ms = max(deadline_ms, now_ms + 1)
             heapq.heappush(self._due, (watched.look_ms, session))
@@ -168,7 +168,7 @@ class SessionExpiry:
         if home is None or (watched.touched_ms < 0 and home.received_ms <= watched.heard_ms):
             return watched.heard_ms + timeout_ms + 2 * self._lease_ms
         if watched.touched_ms < 0:
-            # The first report since it attached fixes the home's clock.
+            # Start the timeout on the home's clock, at its first report since the session attached.
             watched.touched_ms = home.sent_ms
             return now_ms + timeout_ms
         left_ms = timeout_ms - (home.sent_ms - watched.touched_ms)
@@ -182,12 +182,11 @@ class WriteAges:
 
     The times in a Stat are the leader's time of day, which can be wrong and then be corrected. TTL
     nodes must not all expire when that clock jumps ahead, nor stay for a day because it was a day
-    ahead. Only writes that are older than this memory are judged by the time of day, as it was when
-    the memory began.
+    ahead. Only for writes from before this object was made does the time of day count: their age at
+    that moment.
     """
 
     def __init__(self, zxid: int, wall_ms: int, now_ms: int) -> None:
-        """The memory begins after `zxid`."""
         self._zxids, self._seen_ms = [zxid], [now_ms]
         self._began_wall_ms = wall_ms
         self._ahead_ms = wall_ms - now_ms

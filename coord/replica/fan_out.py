@@ -2,11 +2,11 @@
 
 Rules:
 
-1. A few watchers get an event at once. For a larger group the event goes into one feed, so applying
-   a write costs the same however many clients watch.
+1. A few watchers get an event at once. For a larger group the event goes into one shared list, a
+   *feed*, so applying a write costs the same however many clients watch.
 2. A connection catches up with its feeds before anything else is written to it. So its client gets
    the same bytes, in the same order, as if each event had been written at once.
-3. The other connections catch up in passes, one slice in each round.
+3. The other connections catch up in a *pass* over all of them, a few in each round of the loop.
 4. When too many events wait for the next pass, the replica applies no entry until that pass begins.
 """
 
@@ -23,7 +23,7 @@ SOCKET_EVENTS: Final = 50
 GATHERED_BYTES_MAX: Final = 64 << 20
 """The limit of rule 4, counting an event once for each watcher: about a million events."""
 WATCHERS_MIN: Final = 32
-"""A smaller group counts as this many there, so no client gets more than 2 MiB in a pass."""
+"""In that limit a group counts as at least this large, so no client gets over 2 MiB a pass."""
 
 
 class FanOut:
@@ -31,16 +31,15 @@ class FanOut:
 
     def __init__(self) -> None:
         self.is_due = False
-        """Whether `go_on` has something to do."""
         self.is_behind = False
-        """See rule 4."""
+        """Whether too many events wait, so that no entry may be applied (rule 4)."""
         self.slice_events = SLICE_EVENTS
         self.gathered_bytes_max = GATHERED_BYTES_MAX
         self._numbered = 0
         self._feeds: dict[WatcherGroup, EventFeed] = {}
         self._gathered_bytes = 0
         self._this_pass: list[Outbox] = []
-        """In reverse order."""
+        """The connections that this pass has yet to visit, in reverse order."""
         self._next_pass: dict[Outbox, None] = {}
 
     def tell(

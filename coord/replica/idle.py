@@ -3,10 +3,11 @@
 Rules:
 
 1. A replica is idle when it has had no work for `election_ms`. Any work ends that at once.
-2. An idle replica normally needs no timer of its own. It ticks and reports whenever it sends or
-   receives the leader's heartbeat.
+2. An idle replica normally needs no timer of its own. It does its periodic work, and reports to the
+   leader, whenever it sends or receives the leader's heartbeat.
 3. An idle replica reports how long it can go without a heartbeat: at most two fifths of
-   `election_ms` and of its lease, so that both outlast a late heartbeat.
+   `election_ms` and of its lease (`leases`). So one late heartbeat causes no election and no lost
+   lease.
 4. The leader stretches its heartbeat interval to what it and every linked replica allow. A replica
    that has not reported this allows no stretching: it is catching up, or runs an older release.
 

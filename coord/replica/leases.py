@@ -1,13 +1,14 @@
 """Leases and read barriers: when a replica may answer at once, and when it asks the leader first.
 
 With every heartbeat a replica sends the leader a report that bears the replica's own time h. The
-leader echoes h only if voters that intersect every election quorum have recently answered its
-heartbeats. The replica answers pings while now - h <= L, where L is half a tick.
+leader *echoes* h, that is, sends it back, only if voters that intersect every election quorum have
+recently answered its heartbeats. The replica has a *lease*, and answers its clients' pings, while
+now - h <= L, where L is half a tick.
 
 The leader expires the sessions of a silent replica no earlier than T + L after that replica's last
 report, where T is the session timeout. So a client whose ping, sent at t, was answered holds its
-session until t + T at least. The same is true of an answered write: it either went through the
-leader, behind a report, or was offered to all voters under the same lease.
+session until t + T at least. The same is true of an answered write: either it went through the
+leader, after a report, or the replica sent it on the fast path while it had a lease.
 """
 
 from typing import Final
@@ -15,8 +16,6 @@ from typing import Final
 from coord.replica.connections import Connection, InFlightRequest
 
 NEVER: Final = -(1 << 62)
-"""A time before all others."""
-
 Sync = tuple[InFlightRequest, bytes]
 """A request that waits for a read barrier, and the body of its reply."""
 
@@ -40,8 +39,9 @@ class ReplicaLease:
 class ReadBarriers:
     """The syncs and late pings that wait until this replica has applied all earlier commits.
 
-    The replica asks the leader for one barrier at a time. Syncs that arrive meanwhile wait for the
-    next one, because a barrier covers only what was committed before it was asked for.
+    A *barrier* is the leader's commit index, as in Raft's ReadIndex. The replica asks for one at a
+    time. Syncs that arrive meanwhile wait for the next one, because a barrier covers only what was
+    committed before it was asked for.
 
     A ping is late if it arrives while the replica has no lease. Its reply must wait for proof that
     the session has survived:
@@ -53,7 +53,7 @@ class ReadBarriers:
     """
 
     def __init__(self, start: int) -> None:
-        """`start` numbers the replica's process, so that no token is used twice."""
+        """`start` numbers the replica's process; with it, barrier tokens differ across restarts."""
         self._pings: dict[Connection, InFlightRequest] = {}
         self.waiting: list[Sync] = []
         self._asked: list[Sync] = []

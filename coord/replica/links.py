@@ -3,23 +3,26 @@
 Of two replicas, the one with the higher id dials, unless it cannot find the other. Both begin with
 a Hello. A replica refuses a peer, with one sentence for both logs, if the peer:
 
-- speaks another version, or does not know the format level in force;
-- wants another replica, is no member, or has the id of a connected replica;
+- speaks another version, or does not know the ensemble's *format level* (its rules for entries);
+- meant to reach another replica, is no member, or has the id of a connected replica;
 - belongs to another ensemble, or has an older copy of its own disk (`RollbackGuard`).
 
 A replica with an empty log has no ensemble yet and is accepted everywhere; consensus decides by its
 disk id whether its vote counts. An unknown replica of the same ensemble is accepted if its log goes
 further: it has joined while this replica was away.
 
-A restore or a rescue founds a new ensemble, while some hosts may still have folders of the old one.
-Neither ensemble may lose acknowledged writes, in whatever order the replicas start:
+A restore from a backup, or a rescue from a surviving replica, founds a new ensemble, while some
+hosts may still have folders of the old one. Neither ensemble may lose acknowledged writes, in
+whatever order the replicas start:
 
 1. A replica exits when it meets a serving ensemble that was restored or rescued after its own was
-   founded. It stays if it has been serving for a while itself: its clients rely on it, and the
-   newer ensemble may be only the trial of a backup, which exits when all members refuse it.
+   founded. It stays if its own ensemble serves and it has run for a minute: clients rely on it, and
+   the newer ensemble may be somebody's test of a backup. A replica exits when all members refuse
+   it.
 2. A restored or rescued replica looks for its peers before it first serves. It exits if one of them
    belongs to another ensemble, which may have served since the backup.
-3. A single voter with an empty folder looks for them too, but waits for that ensemble's leader.
+3. The only voter of an ensemble, if its folder is empty, looks for its peers too. If one has an
+   ensemble's data, the voter founds no new ensemble, and waits for a leader.
 """
 
 from collections import deque
@@ -59,8 +62,8 @@ REFUSAL_MS: Final = 30_000
 """A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
 ONE_ID: Final = "two run with one id. Stop the wrong one, or correct its id"
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
-"""With more unsent, a peer gets no Offer. That is more than is ever undecided, so the other voters
-decide without the peer, and it gets the entries from the leader."""
+"""With more unsent, a peer gets no fast-path Offer. That is more than is ever undecided, so the
+other voters are deciding without the peer; it gets the entries from the leader."""
 
 
 class LinkTransport(Protocol):
@@ -83,11 +86,10 @@ class LinkTransport(Protocol):
 
 
 OnSilence = Callable[["Link"], None]
-"""Tells the driver that a link has become silent: see `silence`."""
 
 
 def _keep(_link: "Link") -> None:
-    """Ignore a silent link: a driver without sockets has no dead ones."""
+    """Ignore a silent link: the default, for a driver without sockets."""
 
 
 class Link:
@@ -106,7 +108,6 @@ class Link:
         self.heard_ms = 0
         self.level = 1
         """The newest format level that the peer knows."""
-        # For `silence`:
         self.unanswered_bytes = 0
         """Sent since the last message arrived."""
         self.is_arriving = False
@@ -186,7 +187,7 @@ class LinkedNode(Protocol):
 
     @property
     def is_untried(self) -> bool:
-        """Whether it is about to found an ensemble alone: it is restored, rescued or empty."""
+        """Whether it is the only voter, with a restored or empty folder, and has not led yet."""
 
     @property
     def serves(self) -> bool:
@@ -194,7 +195,7 @@ class LinkedNode(Protocol):
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether its ensemble has been serving for a while."""
+        """Whether its ensemble serves and this replica has run for a minute."""
 
     def progress(self) -> DiskProgress:
         """Return the epochs and the last index on its disk."""
@@ -221,7 +222,7 @@ class Links:
         self.mute: set[int] = set()
         """Replicas whose address accepts connections, but does not answer."""
         self._held: deque[tuple[int, int, bytes]] = deque()
-        """The frames that wait for a flush, each with the number of its Persist and its peer."""
+        """Messages that wait for a flush: the number of that disk write, the peer, the bytes."""
         self._stored = 0
 
     def dialed(self, transport: LinkTransport, peer: int, on_silence: OnSilence = _keep) -> Link:
@@ -282,7 +283,7 @@ class Links:
             self.refusals[link.peer] = reason
             self._refused_ms[link.peer] = link.heard_ms
         elif refusal.ground == RefusalGround.OUTDATED:
-            return  # a newer link has overtaken this Hello, and was accepted
+            return  # the refused Hello was stale: the peer has accepted a newer link since
         if refusal.ground == RefusalGround.OUTDATED:
             raise OutdatedFolderError(
                 f"the data folder is an older copy of this replica's: replica {link.peer} has"
@@ -347,7 +348,7 @@ class Links:
         link.transport.send(frame)
 
     def send_all(self, effects: Effects) -> None:
-        """Send the node's messages: at once, or when the Persist that they depend on is flushed."""
+        """Send the node's messages: at once, or when the disk write that they need is flushed."""
         last_message: object = None
         frame = b""  # one message for several peers is encoded once
         for peer, message in effects.send:
@@ -423,7 +424,7 @@ class Links:
     def _may_have_joined(self, hello: Hello) -> bool:
         """Whether a peer of this ensemble has a longer log, and so may be a member unknown here.
 
-        A joining replica, whose log is empty, does not know all members either.
+        That includes the case that this replica is joining, and its log is still empty.
         """
         here, there = self._node.progress(), hello.progress
         has_more = (there.current_epoch, there.last_index) > (here.current_epoch, here.last_index)
@@ -457,8 +458,8 @@ class Links:
         """Return the live link of another disk with the same id, unless the new one replaces it.
 
         Two such processes would displace each other for ever, and a leader among them would lose
-        its lead. The disk that votes wins; before the founding, when both may vote, the first one
-        does.
+        its lead. The disk that the configuration names as a voter wins. Before the founding, the
+        first to connect wins.
         """
         peer, present, node = hello.sender, self.ready.get(hello.sender), self._node
         if present is None or hello.disk_id == present.disk_id:
@@ -493,11 +494,12 @@ class RollbackGuard:
 
     A replica flushes its disk before it reports its progress. So a peer whose Hello shows less than
     it has reported has an older copy; a new disk would have another disk id. The guard knows only
-    what this process has heard, and votes in a window report no progress. A copy that is newer than
-    that passes.
+    what this process has heard, fast-path votes excepted. It does not detect a copy that was made
+    after that.
 
-    Later messages on another link can overtake a Hello. So a Hello is proof only if it also falls
-    short of what had been heard at an earlier short Hello.
+    A Hello can also be merely stale, if later messages on another link have overtaken it. So the
+    first Hello that shows too little is only refused. The copy is proven old when a later Hello
+    still shows less than had been heard by the first.
 
     The guard keeps the progress of replaced disks, because a copy of one may return. They are few:
     it takes an operator to replace a disk.

@@ -4,7 +4,7 @@ Rules:
 
 1. A local session lives only in this process. Its client can resume it here within the timeout; at
    other replicas, and after a restart, it has expired. The timeout starts again after this replica
-   was paused or had no lease.
+   was paused or had no lease, that is, no contact with a leader.
 2. Its client writes like any other, but owns nothing: the state machine refuses to create an
    ephemeral znode for it.
 3. So before the first such write, the replica proposes an UPGRADE to a session of the ensemble with
@@ -12,9 +12,9 @@ Rules:
 4. A client that resumes waits until all earlier writes of this replica are applied: it must see its
    own writes.
 5. A client that moves to another replica is told there that its session has expired, so its pending
-   writes must not take effect later. That replica bars the session for its timeout, and no write
-   under it is applied. By then this replica knows that the client has left, and marks the writes
-   that it sends again so that they are refused.
+   writes must not take effect later. That replica logs a ban on the session's writes, which lasts
+   for the session timeout. When the ban ends, this replica knows that the client has left: if it
+   sends those writes again, it marks them to be refused.
 
 Source: org/apache/zookeeper/server/quorum: UpgradeableSessionTracker, QuorumZooKeeperServer
 (checkUpgradeSession).
@@ -37,7 +37,7 @@ OFF: Final = "off"
 UPGRADE: Final = "upgrade"
 KEEP: Final = "keep"
 MODES: Final = (OFF, UPGRADE, KEEP)
-"""New sessions are not local; are local until they own a znode; are local and may own nothing."""
+"""OFF: no session is local. UPGRADE: until it owns a znode. KEEP: for good; it may own nothing."""
 
 LOOK_EVERY_MS: Final = 1000
 AWAY_MS: Final = 2 * LOOK_EVERY_MS

@@ -1,8 +1,8 @@
 """The jobs that the leader finishes in slices, because they do not fit into one entry.
 
-The leader sweeps the ephemeral znodes of ended sessions (`coord.operations.sessions`), and counts
-the znodes below new quotas (`coord.operations.quotas`). The replicated state lists what remains, so
-a new leader continues where the last one stopped.
+The leader deletes (*sweeps*) the ephemeral znodes of ended sessions (`coord.operations.sessions`),
+and counts the znodes below new quotas (`coord.operations.quotas`). The replicated state lists what
+remains, so a new leader continues where the last one stopped.
 """
 
 from itertools import islice
@@ -16,8 +16,8 @@ from coord.replica.origin import Origin
 SWEPT_AT_ONCE: Final = 200
 """Sessions named in one entry; those beyond the entry's budget wait for the next one."""
 LAGGING_EVERY_MS: Final = 100
-"""The time between two sweeps while checkpoints lag. At full speed, sweeps would fill the memtable,
-and all writes would wait for a checkpoint."""
+"""The time between two sweeps while writing the tree to its file lags. At full speed, sweeps would
+fill the buffer of unwritten changes, and all writes would wait for the disk."""
 
 
 class LongSteps:
@@ -29,7 +29,7 @@ class LongSteps:
         """The count in progress; each round does one slice of it."""
         self._swept_ms = 0
         self._last_sweep = self._last_count = 0
-        """The origin's numbers of the newest SWEEP and the newest COUNTED."""
+        """The numbers that `Origin` gave to the newest SWEEP and COUNTED writes."""
 
     def sweep(self, machine: StateMachine, now_ms: int) -> None:
         """Propose the next sweeps, once the earlier ones are applied."""

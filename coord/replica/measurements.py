@@ -14,7 +14,7 @@ SHORT_MS: Final = 256
 """Shorter durations are counted by the millisecond."""
 DIGEST_EVERY: Final = 128
 DIGESTS_KEPT: Final = 1024
-"""Operations between two digests for the command `hash`, and digests kept, as in ZooKeeper."""
+"""For the command `hash`, as in ZooKeeper: operations between two digests, and digests kept."""
 
 
 class Durations:
@@ -116,7 +116,7 @@ class RequestCounts:
     received: int = 0
     sent: int = 0
     refused: int = 0
-    """Requests and connections; the log has the reasons."""
+    """Refused requests and connections; the log has the reasons."""
 
 
 class Measurements:
@@ -131,7 +131,7 @@ class Measurements:
         self.disk_use = disk_use
         self.log_syncs = Durations()
         self.rounds = Latency()
-        """Input that arrives during a round waits for that long."""
+        """How long the loop's rounds take, and so how long new input may have to wait."""
         self.elections = Durations()
         """The times without an established leader."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_KEPT)

@@ -16,7 +16,7 @@ OBJECT_BYTES: Final = 64
 IN_FLIGHT_BYTES: Final = 384
 """The overhead of a queued request."""
 GROWTH: Final = 16
-"""One byte from a client makes its connection grow by at most about this many, watches aside."""
+"""One byte from a client takes at most about this many bytes of memory, not counting watches."""
 TAKES_MOST: Final = (
     "the watches, requests and unread replies of all clients exceed the memory budget,"
     " and this client holds the most"
@@ -26,7 +26,7 @@ SHORT_BYTES_MAX: Final = 32 << 10
 ROOM_BYTES: Final = 64 << 20
 """For the long requests of all clients of a replica."""
 BACKLOG_BYTES: Final = 2 * PENDING_BYTES_MAX
-"""See rule 4 of `LongRequests`."""
+"""With more bytes of pending writes, no long request gets room (rule 4 of `LongRequests`)."""
 STEP_BYTES: Final = 16 << 10
 STEP_MS: Final = 500
 """A client that takes longer for STEP_BYTES has stalled. This allows for one lost packet."""
@@ -67,7 +67,7 @@ class MemoryBudget:
         step_bytes = self._bytes_max // 64
         if total_bytes > self._bytes_max:
             total_bytes -= self._shed(sizes, total_bytes - self._bytes_max + step_bytes)
-        # However little room is left, the next sum waits for a step of growth.
+        # Leave `step_bytes` of slack, or a nearly full budget would be added up at every call.
         total_bytes = min(total_bytes, self._bytes_max - step_bytes)
         self._estimate_bytes = total_bytes - self._watches.spent_bytes
 
@@ -91,7 +91,7 @@ class MemoryBudget:
 
     def _size_of(self, connection: Connection) -> int:
         if not connection.timeout_ms and connection.outbox_bytes_max > OUTBOX_BYTES_MAX:
-            # A long answer to a four-letter word: there is only one, and no client pays for it.
+            # A long answer to a four-letter word is not counted: only one exists at a time.
             return base_bytes(connection)
         protocol = connection.protocol
         requests_bytes = (
@@ -115,8 +115,6 @@ def base_bytes(connection: Connection) -> int:
 
 
 class _Arrival:
-    """The progress of a long request that has room."""
-
     def __init__(self, now_ms: int, size: int) -> None:
         self.begun_ms = self.stepped_ms = now_ms
         self.stepped_bytes = size
@@ -127,8 +125,8 @@ class LongRequests:
 
     1. A short request needs no room. A long one gets room for all its bytes as soon as its length
        is known, so it can always be finished.
-    2. A connection without room is not read from. The oldest and the newest waiting connection get
-       room in turns, so a crowd delays neither for long.
+    2. A connection without room is not read from. Room goes alternately to the oldest and the
+       newest waiting connection: none starves, and a new one need not wait behind a crowd.
     3. While a connection waits, a client that has room and stalls is cut off.
     4. No room is given while the pending writes are far over their limit. Each client may have one
        pending write, and with very many clients that alone would be too much.

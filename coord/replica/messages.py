@@ -33,7 +33,8 @@ class Hello:
     disk_id: jute.Long
     progress: DiskProgress
     level: jute.Int = 0
-    """The newest format level that the sender knows; 0 from the first release."""
+    """The newest format level (rules for applying entries) that the sender knows; 0: first
+    release."""
     serves: jute.Bool = False
     """Whether the sender's ensemble serves."""
 
@@ -57,9 +58,7 @@ class LinkRefusal:
 
     TAG = 129
     reason: jute.Text
-    """One sentence for the log of the refused replica."""
     ground: jute.Int
-    """A RefusalGround."""
     is_replaced: jute.Bool = False
     """Whether the sender's ensemble serves, and was founded after that of the refused replica."""
 
@@ -80,11 +79,11 @@ class Report:
     sent_ms: jute.Long
     """The sender's monotonic time; it is never compared with another clock."""
     sessions: jute.Vector[jute.Long]
-    """Sessions heard since the last report that was echoed."""
+    """Sessions heard since the last report that the leader answered with an Echo."""
     index: jute.Long
     """Newest entry that the sender has applied; 0: it has no state to compare."""
     digest: jute.Long
-    """Digest of its state right after that entry, as a signed number."""
+    """The checksum of its state right after that entry, as a signed number."""
     is_short: jute.Bool
     """The sender's disk is nearly full."""
     idle_ms: jute.TrailingLong = 0
@@ -93,22 +92,21 @@ class Report:
 
 @record
 class Echo:
-    """Leader to replica: renews the lease, because a quorum has recently confirmed the leader."""
+    """Leader to replica: answers a Report, and renews the replica's lease to serve clients."""
 
     TAG = 132
     sent_ms: jute.Long
-    """`sent_ms` of the report, given back."""
     differs_at: jute.Long
     """An entry after which the receiver's state is wrong; 0: none is known."""
     is_short: jute.Bool
     """No replication quorum has room on its disks, so writes that take room must be refused."""
     time_ms: jute.TrailingLong = 0
-    """The leader's time of day, for the entries that the receiver offers in a window."""
+    """The leader's time of day, for the entries that the receiver makes on the fast path."""
 
 
 @record
 class BarrierRequest:
-    """Replica to leader: asks for the index of a read barrier."""
+    """Replica to leader: asks for the commit index, for a sync (Raft's ReadIndex)."""
 
     TAG = 133
     token: jute.Long
@@ -176,7 +174,7 @@ class TreeRequest:
 
 @record
 class ChangeRequest:
-    """Replica to leader: a client's RECONFIG or ALTER. Since format level 7."""
+    """Replica to leader: a client's request to change the ensemble. Since format level 7."""
 
     TAG = 139
     token: jute.Long
@@ -218,16 +216,16 @@ class Ping:
 
 @record
 class Pong:
-    """Answer to a Ping, and to a long frame while it arrives. Since format level 8."""
+    """Answers a Ping; also sent unasked while a long message arrives. Since format level 8."""
 
     TAG = 143
 
 
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
-"""Read from any version, so that both sides can log which versions they speak."""
+"""Decoded whatever the peer's version, so that both sides can log why they cannot talk."""
 _LACKING: Final = bytes(32)
-"""Older versions send shorter messages, whose missing fields are read as 0. (A refusal of version 3
-ends in a Bool, which yields no RefusalGround here; its reason says enough.)"""
+"""Padding for the shorter messages of older versions, whose missing fields are read as 0. A refusal
+of version 3 then has a meaningless `ground`, but its reason is still logged."""
 _BY_TAG: Final = {cls.TAG: cls for cls in list(globals().values()) if hasattr(cls, "TAG")}
 
 

@@ -1,8 +1,9 @@
 """Numbers the writes of this replica's clients, and keeps them until they are applied.
 
-(replica, start, number) identifies a write. The leader may get a bundle twice or not at all, but
-the state machine applies each number once and in order. So it is always safe to send a write again,
-and the origin does so for each new leader and after a timeout.
+This replica is their *origin*. (replica, start, number) identifies a write, where *start* rises
+with each restart of the process. The leader may get a *bundle* of consecutive writes twice or not
+at all, but the state machine applies each number once and in order. So it is always safe to send a
+write again, and the origin does so for each new leader and after a timeout.
 """
 
 from collections import deque
@@ -15,13 +16,13 @@ from coord.operations.batch import encode_bundle, encode_operation, encode_reque
 from coord.replica.connections import InFlightRequest
 
 OPERATIONS_MAX: Final = 1000
-"""In one bundle, and in one entry: applying an entry must not hold the loop for long."""
+"""Writes in one bundle, and in one entry: applying an entry must not block the loop for long."""
 BYTES_MAX: Final = 1 << 20
-"""In one bundle, and in one entry, unless a single operation is longer. Heartbeats wait behind
-them, for 0.4 s at 20 Mbit/s."""
+"""Bytes in one bundle, and in one entry, unless a single write is longer. A heartbeat waits behind
+that many bytes for 0.4 s at 20 Mbit/s."""
 PENDING_BYTES_MAX: Final = 64 << 20
-"""Of pending writes; beyond it, `back_pressure` slows clients down. `disk_reserve` lowers it on a
-small volume."""
+"""Beyond this many bytes of pending writes, `back_pressure` slows clients down. `disk_reserve`
+lowers the limit on a small volume."""
 REQUEST_BYTES_MAX: Final = 4 << 20
 """The greatest value of the setting `request_bytes_max`."""
 _NO_SESSION: Final = operation_head(0, 0, ())

@@ -3,10 +3,9 @@
 A long reply is built in slices, and the loop serves other clients between two slices:
 
 1. The reply takes its place in the output when its first slice is made. Later output is held behind
-   it. Only pings, auth and the events that setWatches makes up for overtake it.
-2. Later requests are parked until the reply is complete and the client has read most of it. So a
-   client has one long reply at a time, or up to `SLICED_MAX` if they were queued between its
-   writes.
+   it. Only pings, auth and the missed events that a setWatches delivers overtake it.
+2. Later requests wait until the reply is complete and the client has read most of it. So a client
+   has one long reply at a time, or up to `SLICED_MAX` if they were queued between its writes.
 3. The long replies of all clients take turns. A list of ten thousand names does not wait for one of
    a million, unless all together hold too much memory.
 4. Closing a connection drops its unfinished replies at once.
@@ -31,12 +30,12 @@ FINISH_MS: Final = 10_000
 UNDER_WAY_MAX: Final = 32
 """Long replies in progress; further ones wait, because each may hold a view of the tree."""
 GATHERED_BYTES_MAX: Final = 64 << 20
-"""When those in progress hold this much, the longest is finished first."""
+"""When the long replies in progress take this much memory, the longest is finished first."""
 SLICED_MAX: Final = 4
 """A client with more unfinished long replies is cut off."""
 COMMAND_VISITS: Final = 4000
-"""The answer to a four-letter word visits every connection. One round makes this many visits, and
-answers 20 words at most."""
+"""Answering a four-letter word visits every connection. One round of the loop makes about this many
+visits, and answers 20 words at most."""
 _NUMBER: Final = attrgetter("number")
 
 
@@ -85,7 +84,6 @@ class WatchEvent:
 
     def __init__(self, number: int, frame: bytes, acl: bytes) -> None:
         self.number = number
-        """Later events have greater numbers."""
         self.frame = frame
         self.acl = acl
 
@@ -116,7 +114,7 @@ class Outbox:
         self.outbox_bytes = 0
         self.unsent_parts = 0
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
-        """Raised while a long reply is unsent, which alone may exceed the constant."""
+        """The limit of unsent bytes, raised by the size of a long reply until that is sent."""
         self.held: deque[SlicedReply | bytes] = deque()
         """The output from the first unfinished long reply on."""
         self.held_bytes = 0
@@ -156,8 +154,8 @@ class Outbox:
     def answer_ping(self, xid: int, zxid: int) -> None:
         """Answer a ping ahead of the unfinished long replies.
 
-        Events may be held behind those. The reply then bears zxid 0, or the client would believe
-        that it had seen the events.
+        Events may wait behind those replies. The ping's reply then bears zxid 0: with the present
+        zxid, the client would believe that it had seen the events.
         """
         self.catch_up()
         self.write_first(encode_reply(xid, 0 if self.held else zxid, 0))
@@ -190,7 +188,7 @@ class Outbox:
         return len(events)
 
     def deliver(self, event: int, path: bytes, zxid: int) -> None:
-        """Send an event that setWatches makes up for, ahead of that request's reply."""
+        """Send an event that the client missed while away, ahead of the reply to its setWatches."""
         if not self.held:
             self.catch_up()
         self.write_first(encode_notification(event, path, zxid))
@@ -340,7 +338,6 @@ class CommandQueue:
         self.waiting: list[tuple[Outbox, str]] = []
         self._listings: deque[tuple[Outbox, Slices]] = deque()
         self._reader: Outbox | None = None
-        """The connection whose listing is in progress."""
 
     def answer_some(self, answer: Callable[[str], bytes | Slices], connections: int) -> None:
         """Answer the oldest words: the more `connections` there are, the fewer."""

@@ -2,13 +2,15 @@
 
 A request goes to the leader (`changes`), and is answered once this replica has applied the new
 configuration. If the leader changes meanwhile, the outcome is unknown, and the replica cuts the
-connection, as ZooKeeper does. But a leader that was removed hands back what it has not begun.
+connection, as ZooKeeper does. But a removed leader returns the requests that it has not begun, and
+they go to the next leader.
 
 The caller of Curator's reconfig expects its EnsembleTracker to know the new servers on return. The
-tracker reads them when it gets the event of /zookeeper/config, in a thread that nothing orders with
-the caller. ZooKeeper is usually slow enough for the tracker to win. coord gives it a head start:
+tracker reads them when it gets the event of /zookeeper/config, in a thread that races with the
+caller. ZooKeeper is usually slow enough for the tracker to win. coord gives the tracker a head
+start:
 
-1. The reply leaves PAUSE_MS after the event. By then the tracker's read is parked behind the reply,
+1. The reply leaves PAUSE_MS after the event. By then the tracker's read is queued behind the reply,
    and both are answered together.
 2. The connection's next request is read after another pause, in which the tracker takes the list.
 """
@@ -28,7 +30,6 @@ class PendingChanges:
 
     def __init__(self) -> None:
         self.are_new = False
-        """Whether `take` should be called."""
         self._token = 0
         self._unsent: list[tuple[InFlightRequest, bytes]] = []
         self._sent: dict[int, tuple[InFlightRequest, bytes]] = {}

@@ -12,7 +12,7 @@ from coord.replica.connections import Connection
 SAID_AGAIN_MS: Final = 600_000
 """A refusal is logged again when it has not occurred for this long."""
 LINES_MAX: Final = 50
-"""Different refusals logged in that time; a later line says how many were left out."""
+"""At most this many different refusals are logged in that time; a later line counts the rest."""
 NO_LEADER: Final = "clients are sent to other replicas: no leader confirms this one"
 
 

@@ -1,22 +1,22 @@
 """One replica: joins consensus, the state machine, clients and links. Synchronous, without I/O.
 
-The driver calls `take_time`, passes the input that has arrived, and calls `round`. Without input it
-does so at `due_ms`. The round does all that follows from the input:
+The *driver*, the code that does the I/O, calls `take_time`, passes the input that has arrived, and
+calls `round`. Without input it does so at `due_ms`. The round does all that follows from the input:
 
     bytes -> Clients -> Origin -> WritePath -> (Forward -> the leader's WritePath ->) Node.propose
           -> persist, send -> committed -> StateMachine.apply -> Clients -> bytes
 
 Rules:
 
-1. A message that vouches for the disk leaves only after `stored`: see `Links.send_all`.
+1. A promise or acknowledgement leaves only after `stored` confirms the flush: see `Links.send_all`.
 2. The state machine applies only committed entries, in order, each once.
 3. Writes go only to an established leader. A new leader gets all pending writes again.
 4. A state that is wrong or damaged is not served: the driver starts again without a state, see
    `divergence`.
 5. A round that has taken `busy_ms` leaves the remaining committed entries to the next round, so
-   that clients and peers are served in between. So it does while too many watch events wait
-   (`fan_out`). Meanwhile the replica is behind: it proposes nothing and its driver writes nothing
-   to the log, so it takes on no more than it can apply.
+   that clients and peers are served in between. A round also stops applying while too many watch
+   events wait (`fan_out`). Meanwhile the replica is behind: it proposes nothing and its driver
+   writes nothing to the log, so it takes on no more than it can apply.
 """
 
 from collections import deque
@@ -158,7 +158,7 @@ class Replica:
 
     @property
     def serves(self) -> bool:
-        """Whether the replica has a lease, and so serves clients."""
+        """Whether the replica serves clients: the leader has recently renewed its lease."""
         return self.lease.holds(self.now_ms)
 
     @property
@@ -187,8 +187,6 @@ class Replica:
             self.measurements.reset_at = self.clients.request_counts()
             self.clients.latency.restart()
 
-    # ---------------------------------------------------------------------------------- rounds
-
     @property
     def due_ms(self) -> int:
         """When the next round is due without input. A replica with nothing to do sleeps longer."""
@@ -198,7 +196,7 @@ class Replica:
         is_waiting = self.clients.are_waiting or self.writes.awaits_link or self.reload.is_needed
         if is_waiting or not (self.node.is_calm and self.serves):
             return soon_ms
-        # Slightly late, so that the heartbeat comes first and the report goes out with its reply.
+        # Wake slightly late: then the heartbeat comes first, and the report leaves with its reply.
         report_ms = self._reported_ms + self.settings.node.heartbeat_ms + self.tick_every_ms // 2
         return max(soon_ms, min(self.node.deadline_ms, report_ms))
 
@@ -268,7 +266,7 @@ class Replica:
             self._barriers.ask_again()
 
     def _advance(self) -> None:
-        """Send on writes and questions, and carry out the node's effects, until nothing is left."""
+        """Send writes and requests to the leader, and carry out the node's effects, until done."""
         node, changes = self.node, self.clients.pending_changes
         while True:
             leader, epoch = (node.leader or 0, node.epoch) if node.established else (0, 0)
@@ -285,13 +283,11 @@ class Replica:
                 break
             self._carry_out(effects)
             if not (effects.apply or effects.confirmed or effects.install):
-                break  # messages and persists alone enable nothing else
+                break  # sending and persisting alone create no further work
         if changes.answered:
             self._answer_changes()
         if self.clients.back_pressure.are_due:
             self.clients.go_on()
-
-    # ------------------------------------------------------------------------------------ input
 
     def linked(self, link: Link) -> None:
         """Use a link whose handshake is complete, in place of an older link to the same peer."""
@@ -316,7 +312,7 @@ class Replica:
         self.node.disconnected(peer)
         self.transfers.peer_lost(peer)
         if peer == self._leader:
-            # Messages may be lost, though a new link may restore the leader within this round.
+            # Messages may be lost. Make `_advance` resend them, even if the link is back by then.
             self._leader_epoch = 0
 
     def received(self, link: Link, frame: bytes) -> None:
@@ -350,8 +346,6 @@ class Replica:
             self._receivers[type(message)](replica, message)
         else:
             self.links.send(replica, encode(message))
-
-    # -------------------------------------------------------------------------------- consensus
 
     def _carry_out(self, effects: Effects) -> None:
         """Do what the node asks for, in the order that `consensus.effects` fixes."""
@@ -452,8 +446,6 @@ class Replica:
         self.clients.admission.withdraw()
         self.writes.send_again(self.now_ms)
 
-    # ----------------------------------------------------------------------- reports and echoes
-
     def _report(self) -> None:
         if self._leader:
             report = self.sessions.take_report(self.machine, self.now_ms, self.idleness.allowed_ms)
@@ -470,8 +462,6 @@ class Replica:
             if peer != self.id:
                 self.writes.peer_latency.answered(self.now_ms - message.sent_ms)
             self.sessions.echoed(message, self.now_ms)
-
-    # ------------------------------------------------- read barriers and changes of the ensemble
 
     def _ask_leader(self) -> None:
         if (token := self._barriers.ask(self.now_ms)) is not None:
@@ -533,7 +523,7 @@ def _node_of(
     draw: Callable[[int, int], int],
     now_ms: int,
 ) -> Node:
-    # A replica without a state can take a snapshot at any entry that its log holds.
+    # Without a state, start at the log's base: any snapshot within the log will then do.
     applied = recovered.log.base if recovered.lacks_state else recovered.applied
     configuration = recovered.configuration
     found = Recovered(

@@ -1,8 +1,9 @@
 """Reports and echoes: how the leader learns which sessions live, and renews the replicas' leases.
 
-Every replica, the leader included, reports the sessions that it has heard, its digest and whether
-its disk is nearly full. The leader echoes each report, expires overdue sessions, and reaps
-containers and TTL nodes. `leases` says when pings are answered, `expiry` when a session is overdue.
+Every replica, the leader included, *reports* the sessions that it has heard, a checksum of its
+state (the *digest*) and whether its disk is nearly full. The leader answers with an *echo*, which
+renews the replica's *lease* to answer pings (`leases`). The leader also expires overdue sessions
+(`expiry`), and deletes (*reaps*) containers and TTL nodes.
 """
 
 from collections.abc import Callable
@@ -27,7 +28,8 @@ CONTAINERS_EVERY_MS: Final = 60_000
 """Empty containers are reaped this rarely, as in ZooKeeper: many, such as a lock's, are used again
 soon, and not every program creates them anew."""
 EXPIRED_AT_ONCE: Final = 500
-"""Expiries pending at a time: when a whole rack fails, other clients can still write."""
+"""At most this many expiries are pending: when a whole rack fails, other clients can still
+write."""
 EXPIRED_AT_LEAST: Final = 50
 """Expiries in one tick, however many other writes are pending."""
 DIGESTS_KEPT: Final = 4096
@@ -43,7 +45,7 @@ class Leadership:
         self.reports: dict[int, tuple[int, Report]] = {}
         """The newest report of each replica, and when it arrived."""
         self.early: dict[int, Report] = {}
-        """A report of each replica that is ahead of the leader, until the leader has caught up."""
+        """By replica: a report of entries that the leader has not applied yet. Its echo waits."""
 
 
 class SessionTracker:
@@ -71,7 +73,6 @@ class SessionTracker:
         """The leader's time of day minus this replica's monotonic time."""
         self._applied_index = 0
         self._digests: dict[int, int] = {}
-        """The digest after each recent entry, by index."""
         self._unechoed: dict[int, int] = {}
         """By session: when the first report that lists it was sent, until that report is echoed."""
 
@@ -163,14 +164,14 @@ class SessionTracker:
             )
 
     def has_lease(self, now_ms: int) -> bool:
-        """Whether the lease holds, and is from the present leader, whose time is known then."""
+        """Whether the lease is valid and from the present leader, whose time came with it."""
         return self._lease.echoed_ms >= self._led_since_ms and self._lease.holds(now_ms)
 
     def leaders_time_ms(self, now_ms: int) -> int:
         """Return the leader's time of day, or slightly less.
 
-        All znodes bear this time, whichever replica offers their entry. Clients that compare two
-        times, as the contenders for a lease do, must not see two clocks.
+        On the fast path, followers make entries too, and stamp them with this time. Clients that
+        compare the times of two znodes must not see two clocks.
         """
         return now_ms + self._leader_ahead_ms if self._leadership is None else self._wall_ms()
 
@@ -186,7 +187,8 @@ class SessionTracker:
         leadership.reports[peer] = now_ms, report
         if report.index > self._applied_index:
             # The report may list sessions that the leader does not know yet. It is echoed later,
-            # not dropped: in a window, followers can be ahead all the time and still need leases.
+            # not dropped: on the fast path, followers can be ahead all the time and still need
+            # leases.
             leadership.early.setdefault(peer, report)
             return None
         return self._echo(leadership, peer, report, now_ms)
@@ -240,9 +242,9 @@ class SessionTracker:
             )
 
     def _is_ensemble_short(self, leadership: Leadership, since_ms: int) -> bool:
-        """Whether full disks leave no replication quorum among the voters heard since then.
+        """Whether full disks leave no replication quorum among the voters heard since `since_ms`.
 
-        A new leader counts all voters as heard. Silent voters alone cause no shortage.
+        A new leader counts all voters as heard. If no disk is full, the answer is False.
         """
         is_any_short = False
         with_room: set[int] = set()
@@ -296,7 +298,7 @@ class Reaper:
         self._ages = None
 
     def is_due(self, now_ms: int, *, has_lease: bool) -> bool:
-        """Ages begin with the first lease: until then, the replica may be replaying old entries."""
+        """Whether to call `tick`. The first waits for a lease: old entries may be replaying."""
         return has_lease if self._ages is None else now_ms - self._ticked_ms >= REAP_EVERY_MS
 
     def tick(self, machine: StateMachine, wall_ms: int, now_ms: int, *, leads: bool) -> None:

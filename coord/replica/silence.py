@@ -6,13 +6,13 @@ and only silence shows that. The driver replaces a silent link if the peer is ru
 1. A replica expects to hear from a peer after sending it something, and from all peers while there
    is no leader. An idle link between two followers costs nothing.
 2. After half an election timeout without a byte, the replica sends a Ping. After the other half,
-   the link is silent. A link that works in one direction only is silent at the end that hears
-   nothing.
-3. On a slow network a Ping waits behind long frames. So a replica sends Pongs unasked while it
-   receives a long frame.
+   the link is silent. If a link works in one direction only, the replica that hears nothing
+   notices.
+3. On a slow network a Ping waits behind long messages (*frames*). So a replica sends Pongs unasked
+   while it receives a long frame.
 4. A replica that was paused restarts its timers.
-5. A replica of an older release knows neither message. It is sent a PreVote, which binds nobody,
-   and gets more time in place of rule 3.
+5. A replica of an older release knows neither message. It is sent a PreVote instead, which it
+   answers and which changes nothing. It sends no Pongs, so it gets more time.
 """
 
 from typing import Final
@@ -23,7 +23,7 @@ from coord.replica.messages import Ping, Pong, encode
 from coord.state.genesis import EIGHTH_RULES
 
 SLOWEST_BYTES_PER_MS: Final = 16
-"""The slowest network over which a replica of an older release is sure to get a snapshot."""
+"""The slowest network allowed for in rule 5: on a slower one, a snapshot may look like silence."""
 
 
 class SilenceWatch:
@@ -80,7 +80,7 @@ class SilenceWatch:
         """How long the answer may take (rules 2 and 5)."""
         if link.level >= EIGHTH_RULES:
             return self._election_ms // 2
-        # A voter whose heartbeats wait behind long frames is heard anyway: it sends pre-votes.
+        # A voter needs no time for the transfer: if heartbeats are late, it sends pre-votes.
         votes = self._node.counts(link.peer, link.disk_id)
         transfer_ms = 0 if votes else link.unanswered_bytes // SLOWEST_BYTES_PER_MS
         return self._election_ms * 3 // 2 + transfer_ms

@@ -18,7 +18,8 @@ class Throttle:
     """A token bucket for session requests, and a count of each host's connections.
 
     A client that finds the bucket empty is closed, and retries. A client that resumes a session
-    takes a token too, but is admitted without one: it might otherwise lose its ephemeral znodes.
+    takes a token if there is one, and is admitted either way: it might otherwise lose its ephemeral
+    znodes.
     """
 
     def __init__(self, limits: ClientLimits) -> None:
@@ -64,7 +65,7 @@ class AbandonedSessions:
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
         self._sessions: dict[int, tuple[int, str]] = {}
-        """The attachment and the host of each."""
+        """By session: the number of its last connection (*attachment*), and the client's host."""
         self._hosts: Counter[str] = Counter()
         self._unchecked: list[int] = []
 
@@ -80,13 +81,13 @@ class AbandonedSessions:
         _count_down(self._hosts, self._sessions.pop(session_id)[1])
 
     def admits(self, host: str) -> bool:
-        """Whether a host may begin a session: one host can take half of the room at most."""
+        """Whether a host may begin a session: it has abandoned fewer than the room left."""
         return self._hosts[host] < self._count_max - len(self._sessions)
 
     def next_to_check(self) -> list[tuple[int, int]]:
         """Return the sessions to check in this tick, with their attachments.
 
-        Polling also notices the sessions that a snapshot has ended.
+        The caller polls them, because a session can also vanish when a snapshot is installed.
         """
         self._unchecked = self._unchecked or list(self._sessions)
         due = self._unchecked[-CHECKS_PER_TICK:]

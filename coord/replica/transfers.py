@@ -1,8 +1,8 @@
 """Sends snapshots to replicas that are too far behind the log, and receives them.
 
-The leader streams its last checkpoint in chunks, a few at a time. The receiver stores each chunk in
-a new folder and answers it. When the last chunk is flushed, consensus decides whether and when the
-new tree replaces the old one.
+The leader streams its last *checkpoint*, the tree as last written to its file, in chunks, a few at
+a time. The receiver stores each chunk in a new folder and answers it. When the last chunk is
+flushed, consensus decides whether and when the new tree replaces the old one.
 
 During a transfer the sender cannot trim its log, and the file of its tree grows. So it waits for a
 stalled receiver for STANDSTILL_MS_MAX at most. If the link is lost while the sender's disk is
@@ -13,10 +13,10 @@ A large tree takes minutes, so a transfer survives a change of the leader and a 
 T1. That is safe, because a checkpoint holds only committed entries, which every later leader has.
     Consensus installs it in whatever epoch is promised by then. The later entries come from the new
     leader.
-T2. The new leader does not know of the transfer, and offers its own snapshot. That offer waits
-    until the transfer has ended, and is then refused. The leader asks what the receiver has, and
-    sends the rest from its log. It sends a snapshot only if it has trimmed those entries, and then
-    keeps its log: a change of the leader costs at most one more snapshot.
+T2. The new leader does not know of the transfer, and offers its own snapshot. The receiver keeps
+    that offer waiting until the transfer has ended, and then refuses it. The leader asks what the
+    receiver has, and sends the rest from its log. It sends a snapshot only if it has trimmed those
+    entries, and trims no more meanwhile. So a change of the leader costs at most one more snapshot.
 T3. A sender that becomes leader again continues its transfer.
 T4. While an offer waits, the receiver waits for a stalled sender only as long as that sender had
     been sending, so a dead sender at most doubles the time. Without a link it waits for DIAL_MS_MAX
@@ -47,8 +47,9 @@ from coord.replica.messages import (
 
 CATCHING_UP_ENTRIES_MAX: Final = 100_000
 CATCHING_UP_BYTES_MAX: Final = 256 << 20
-"""After a snapshot, the sender keeps its log for the peer until the log has grown by either limit,
-or by as much as during the transfer. A slower peer would never catch up."""
+"""After a snapshot, the sender keeps the log that the peer needs. It gives up when the log has
+grown by either limit, or by as much as during the transfer if that is more: the peer is too
+slow."""
 AWAY_ENTRIES_MAX: Final = 10_000
 AWAY_BYTES_MAX: Final = 128 << 20
 """The same for a peer whose link is gone: it may come back soon, or never."""
@@ -58,8 +59,8 @@ a large tree again."""
 DIAL_MS_MAX: Final = 10_000
 """The longest time that two replicas which can reach each other need to make a link."""
 OFFER_MS_MAX: Final = 120_000
-"""A waiting offer is refused after this time. Its sender holds a view of its tree meanwhile, and
-would take the receiver for stalled."""
+"""A waiting offer is refused after this time: its sender keeps a read transaction open meanwhile,
+and would conclude that the receiver has stalled."""
 CHUNKS_UNDER_WAY: Final = 4
 """Chunks sent and not answered: enough to keep the receiver's disk busy, little memory."""
 GIVE_UP: Final = -1
@@ -117,8 +118,6 @@ class SnapshotStore(Protocol):
 
 
 class _Standstill:
-    """Measures for how long a count has not changed."""
-
     def __init__(self) -> None:
         self._count = -1
         self._since_ms = 0
@@ -212,7 +211,6 @@ class Transfers:
         deliver: Callable[[InstalledSnapshot], None],
         complain: Callable[[str], None] = lambda _line: None,
     ) -> None:
-        """`deliver` takes each incoming snapshot once it is flushed."""
         self._complain = complain
         self._node = node
         self._links = links
@@ -310,7 +308,7 @@ class Transfers:
         if not sending.is_linked:
             self._end_sending(peer)
         elif sending.is_held:
-            # The peer gets another snapshot only after its next answer shows that it runs.
+            # Release the view, but keep the transfer: no new one begins until the peer answers.
             sending.is_held = False
             sending.export.close()
             self._complain(f"replica {peer} has stalled while it receives a snapshot")
@@ -415,14 +413,15 @@ class Transfers:
             self._give_up(receiving)
             receiving = None
         if message.first:
-            return  # that transfer is abandoned or complete, and `_chunk` answers accordingly
+            # it resumes a transfer that is abandoned or complete; `_chunk` answers its chunks
+            return
         self._taken = None
         if receiving is None:
             target = self._trees.receive()
             self._receiving = _Receiving(peer, message, target, self._now_ms, _Standstill())
             return
-        # A leader of an earlier release that is elected again replaces its own offer, and would do
-        # so at every heartbeat. Once its chunks are refused, it begins anew and keeps to that.
+        # A re-elected leader of an earlier release sends a new offer, and would repeat that at
+        # every heartbeat. Refusing its chunks makes it begin one new transfer and stay with it.
         if peer == receiving.peer:
             self._give_up(receiving)
             return
@@ -431,7 +430,7 @@ class Transfers:
             self._waiting = _Waiting(peer, message.transfer, self._now_ms)
 
     def _refuse_waiting(self) -> None:
-        """Make the sender of the waiting offer ask again what this replica needs."""
+        """Refuse the waiting offer, so that its sender asks again what this replica needs."""
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             self._tell(waiting.peer, SnapshotAnswer(waiting.transfer, GIVE_UP))

@@ -1,7 +1,7 @@
-"""Carries writes from their origin into entries of the log, in batches.
+"""Carries writes from their *origin*, the client's replica, into entries of the log, in batches.
 
 A follower forwards its writes to the leader, and the leader makes one entry of all that wait there.
-In a window (`consensus.fast_path`), each replica offers its own entries to all voters instead.
+During a *window* of the fast path, each replica *offers* its writes straight to all voters instead.
 
 Group commit decides when the waiting writes are enough, since every entry costs all replicas CPU
 time. Clients usually write again within 2 ms of a reply. A replica that sent each write on at once
@@ -11,10 +11,10 @@ would split its clients into two groups that take turns, and double the number o
 2. It then waits, for PATIENCE_MS at most, until about as many writes wait as it has just answered,
    plus those that were waiting already. A single client therefore never waits. A leader waits
    longer for many clients at several replicas, because their writes have waited at their origins.
-3. If the wait times out, clients pause between writes. The replica then does not wait after the
-   next entry, and after twice as many entries each time, up to PAUSE_MAX.
-4. While an entry is uncommitted, the next one gathers. If the other replicas are FAR_MS away or
-   more, it gathers for PATIENCE_MS only.
+3. A wait that times out shows that the clients do not write back to back. The replica then skips
+   the wait for one entry, and for twice as many after each further timeout, up to PAUSE_MAX.
+4. While an entry is uncommitted, new writes wait for its commit. If the other replicas are FAR_MS
+   away or more, they wait for PATIENCE_MS only.
 5. On a disk so slow that the log has several flushes in flight, a few writes do not wait at all:
    each would wait for another client's flush, and then for its own.
 """
@@ -33,7 +33,7 @@ from coord.replica.sessions import SessionTracker
 PATIENCE_MS: Final = 3
 """Several times what a client on the same network needs to write again."""
 LEADER_PATIENCE_MS: Final = 8
-"""A leader's wait for a crowd: twice PATIENCE_MS, plus two messages on a busy machine."""
+"""A leader's wait after an entry of CROWD writes: twice PATIENCE_MS, plus two message delays."""
 CROWD: Final = 16
 """A leader waits longer only after an entry of this many writes: with fewer, one late write would
 hold up all others. Up to this many are "a few" in rule 5."""
@@ -43,11 +43,11 @@ PAUSE_MAX: Final = 64
 PLENTY: Final = 200
 """This many writes are always enough: one more entry then costs next to nothing."""
 FAR_MS: Final = 5
-"""If entries commit sooner, overlapping them makes two groups of clients take turns at the disks,
-and every write takes longer."""
+"""With nearer replicas, entries do not overlap (rule 4): that would split the clients into two
+groups that take turns at the disks, and every write would take longer."""
 FARTHER_MS: Final = 0.1
-"""The most that one slow answer raises the estimate. The fastest answers count: a busy machine
-answers late, too, and more entries would make it busier."""
+"""The most that one slow answer adds to `PeerLatency`'s estimate, which follows the fastest
+answers. A busy machine answers late too, and overlapping entries would make it busier."""
 SMALL_BYTES: Final = 16 << 10
 """Larger entries are slow by themselves, and say nothing about the distance."""
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -73,7 +73,6 @@ class WritePath:
         self._window = 0
         """The window in which this replica offers its writes; 0: they go to the leader."""
         self.awaits_more = False
-        """Writes wait for others to join them."""
         self.awaits_link = False
         """Writes wait until the link to the leader has sent most of its backlog."""
         self._forward_now = False
@@ -87,8 +86,6 @@ class WritePath:
         """Take a new leader, or 0. The origins of the writes that wait here send them again."""
         self._leader = leader
         self._proposals.clear()
-
-    # ------------------------------------------------------------------------------- sending on
 
     def go_on(self, now_ms: int, applied_index: int) -> None:
         """Send on the waiting writes if they are enough."""
@@ -107,21 +104,21 @@ class WritePath:
                 return
             flushed = max(node.commit_index, node.durable_index)
             if node.last_index - flushed >= self.group_commit.writes_at_once:
-                return  # the disk could not begin with the entry: more writes may join meanwhile
+                return  # the disk cannot start another flush yet, so let more writes join the entry
             node.propose(self._take_entry(self._driver.wall_ms()))
 
     def _offer(self, leader: int, now_ms: int, applied_index: int) -> None:
         """Offer the waiting writes to all voters, as long as there is a window and a lease.
 
-        The reply to a write tells a client that its session lives, as the reply to a ping does. The
-        leader may be about to expire that session, and is not asked. So the lease must hold by a
-        fresh reading of the clock: the process may have paused during this round.
+        The reply to a write tells a client that its session lives, as the reply to a ping does. An
+        offer bypasses the leader, so only the lease, the leader's promise not to expire sessions
+        yet, makes that true. The clock is read afresh, because the process may have stalled.
         """
         node, origin = self._node, self._origin
         has_lease = leader == origin.replica or self._sessions.has_lease(self._driver.now_ms())
         window = node.window if has_lease else 0
         if window != self._window:
-            # Writes that took the other path could arrive after later ones.
+            # The path changes. Send all pending writes again, or later ones could overtake them.
             origin.send_again()
             self._forward_now = True
             self._window = window
@@ -172,13 +169,11 @@ class WritePath:
         if self._leader == self._origin.replica:
             self._proposals.add(bundle)
 
-    # ------------------------------------------------------------------------ what became of them
-
     def stored(self, now_ms: int) -> None:
-        """Note a flush: the Ack goes to the leader, and takes the waiting writes along."""
+        """Note a flush. An Ack now goes to the leader, so forward the waiting writes with it."""
         self._forward_now = True
-        # Writes that arrive from now on may come from clients that have this entry's replies: a
-        # follower can learn of a commit before the leader does.
+        # Writes that arrive from now on may come from clients that this entry has answered, since a
+        # follower can learn of a commit before the leader. `answered` must not count them twice.
         self._waited_before = self._proposals.operations
         node = self._node
         if self._leader == self._origin.replica and node.durable_index > node.commit_index:
@@ -213,7 +208,6 @@ class ProposalQueue:
         self._waiting: deque[tuple[int, bytes]] = deque()
         self._bytes = self.operations = 0
         self.newest_size = 0
-        """Operations in the newest entry."""
 
     def add(self, bundle: bytes) -> None:
         """Take a bundle, unless too many wait."""
@@ -256,7 +250,7 @@ class GroupCommit:
         """How many writes to wait for until `_patience_ends_ms`."""
         self._patience_ends_ms = 0
         self._pause, self._next_pause = 0, 1
-        """Entries left without a wait, and the length of the next such pause (rule 3)."""
+        """How many more entries skip the wait; how many will after the next timeout (rule 3)."""
         self._waiting_since_ms = -1
         """Since when writes have waited behind an uncommitted entry; -1: none do."""
 
