@@ -35,6 +35,7 @@ async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) 
 async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesReply:
     """Return the next log entries after the index `after`, if there are any yet.
 
+    `rehearsed_s` reports the Unix time at which a restore from the caller's backup was last tested.
     Raises NoAuth, Unimplemented from ZooKeeper or an older coord, and BadArguments if the server
     has trimmed those entries.
     """
@@ -52,7 +53,7 @@ async def backup_pieces(zk: Client, number: int) -> list[bytes]:
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
     await requests.exchange_all(asked)
-    # Requests past the last piece fail. The caller asks again for lost pieces.
+    # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.
     answered = takewhile(lambda each: each.error == 0, asked)
     pieces = [each.decoded(None, str).piece for each in answered]
     return pieces or [await backup_piece(zk, number)]

@@ -1,8 +1,9 @@
-"""Keeps `import client` working, the library's former name.
+"""Keeps `import client` working: that was the name of `coord.client` in the first release.
 
 Both names lead to the same modules, so a class is the same under both. The alias applies only if no
-other module is called `client`. An installation has no such folder: .build/_coord_alias.py leads
-here. Programs and pickles also name modules that have moved since; see `MOVED`.
+other module is called `client`. An installation has no folder `client`; there, the import hook in
+.build/_coord_alias.py loads this module. Old programs and pickles also name modules that have moved
+since; see `MOVED`.
 """
 
 import sys
@@ -48,7 +49,7 @@ class Alias(MetaPathFinder, Loader):
     def find_spec(
         self, name: str, _path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Part of the protocol of `sys.meta_path`."""
+        """Return a spec for `client.X` if the library has that module; else None."""
         is_ours = name.startswith(f"{FORMER}.") and find_spec(_home(name)) is not None
         return spec_from_loader(name, self) if is_ours else None
 

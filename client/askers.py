@@ -1,12 +1,13 @@
 """Detects a thread or task that asks for a lock and would wait for itself.
 
-A hold belongs to its block. A `with` statement in a function ends in the thread or task where it
-began. Any other block may end elsewhere: a framework resumes a generator in any idle thread, and a
-program may pass on an ExitStack. The thread that entered such a block may ask for the same lock
-again, and waits like any other thread.
+A lock is held until its `with` block ends. A `with` statement in a plain function ends in the
+thread or task where it began, so asking for the same lock inside it is a deadlock. Other blocks may
+end elsewhere: a framework resumes a generator in any idle thread, and a program may pass on an
+ExitStack. The thread that entered such a block may ask for the lock again, and waits its turn.
 
-So each block has *owners*, which must run for the block to end, and each waiting request *stops*
-some owners. A request that stops an owner of the holder's block is a deadlock.
+So each block has *owners*: the thread, generator or ExitStack that must go on for the block to end.
+A waiting request *stops* the owners that cannot go on while it waits: its thread, and the
+generators on its call stack. A request that stops an owner of the holder's block is a deadlock.
 """
 
 import sys
@@ -23,14 +24,15 @@ from weakref import ref
 from coord.client import standstill
 
 PARENTS: ContextVar[tuple[int, ...]] = ContextVar("PARENTS", default=())
-"""The ids of the last threads and tasks that had a hold in this context or its ancestors."""
+"""The ids of the latest threads and tasks that held a lock in this context. A child task inherits
+the context, and so can tell that a holder is its parent."""
 
 PARENTS_MAX = 8
 
 _ITSELF = 0
-"""The owner of a block that only the entering thread or task can leave."""
+"""As an owner: the thread or task that entered the block, which alone can leave it."""
 _ANYBODY = 1
-"""The owner of any other block. It is stopped if the asker is the only thread or task."""
+"""As an owner: any thread or task. A request stops it only if the program has no other one."""
 
 _GENERATOR = CO_GENERATOR | CO_ASYNC_GENERATOR
 _STACKS = (ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__)
@@ -43,14 +45,14 @@ def note_parent(who: object) -> None:
 
 
 class Asker(ABC):
-    """The thread or task behind one request for a hold."""
+    """The thread or task that asks for a lock. Each request has its own `Asker`."""
 
     owners: tuple[int, ...] = (_ITSELF,)
     _stopped: tuple[int, ...] = (_ITSELF,)
 
     def __init__(self, who: Any, identity: object = None) -> None:
-        """A new `identity` separates this request from earlier ones of the same thread."""
-        # Weak: a task keeps its result, which may be all that keeps a block open.
+        """`identity` changes when a thread abandons a request, which then counts as another's."""
+        # A strong reference would keep a finished task's result alive, and any open block in it.
         self._who = ref(who) if who is not None else lambda: None
         self.key = id(who)
         self.identity = identity
@@ -61,7 +63,7 @@ class Asker(ABC):
         return self._who()
 
     def enters(self, caller: FrameType | None) -> None:
-        """Find the owners of the block that `caller` enters, and the owners that it stops."""
+        """Find the owners of the block that `caller` enters, and those that this request stops."""
         self.owners = _owners_from(caller)
         stopped = {_ITSELF, *self.owners} - {_ANYBODY}
         while caller is not None:
@@ -71,7 +73,7 @@ class Asker(ABC):
         self._stopped = tuple(stopped)
 
     def stops(self, holder: "Asker") -> bool:
-        """Whether the holder cannot end while this request waits."""
+        """Whether the holder's block cannot end while this request waits."""
         if holder.who is not self.who or holder.identity is not self.identity:
             return False
         if holder is self or any(each in self._stopped for each in holder.owners):
@@ -83,7 +85,6 @@ class Asker(ABC):
         return False
 
     def _is_alone(self) -> bool:
-        """Whether the program has no other thread or task that could leave a block."""
         names = [each.name for each in threading.enumerate()]
         return sum(not name.startswith(("coord ", "Trio ")) for name in names) < 2
 
@@ -110,7 +111,7 @@ class TrioAsker(Asker):
 
 
 class ThreadAsker(Asker):
-    """A thread."""
+    """A thread that uses the blocking client."""
 
     def waits_for_a_thread(self) -> bool:
         """Whether the thread is inside its block and waits for a future, a queue or a thread."""
@@ -123,12 +124,13 @@ class ThreadAsker(Asker):
 
 
 def _owners_from(frame: FrameType | None) -> tuple[int, ...]:
-    """Return the owners of a block that this frame enters, perhaps for a wrapper's caller."""
+    """Return the owners of the block that `frame` enters. Looks through `__enter__` wrappers."""
     owners = [_ANYBODY]
     while frame is not None:
         code = frame.f_code
         if code in _STACKS:
-            stack = frame.f_locals["self"]  # `pop_all` passes its callbacks on to another one
+            # The callbacks identify the stack, because `pop_all` moves them to a new ExitStack.
+            stack = frame.f_locals["self"]
             owners.append(id(getattr(stack, "_exit_callbacks", stack)))
         elif code.co_flags & _GENERATOR:
             owners += [id(frame)] if _is_at_with(frame) else []
@@ -141,11 +143,10 @@ def _owners_from(frame: FrameType | None) -> tuple[int, ...]:
 
 
 def _is_at_with(frame: FrameType) -> bool:
-    """Whether a frame is entering a `with` or `async with` statement."""
     code, at = frame.f_code.co_code, frame.f_lasti
     if opname[code[at]] == "BEFORE_WITH" or opname[code[at - 2]] == "LOAD_SPECIAL":  # since 3.14
         return True
-    # GET_AWAITABLE comes a few instructions before the wait; 1 says that `__aenter__` is awaited.
+    # `async with` waits a few instructions after a GET_AWAITABLE whose argument is 1.
     for before in range(at, max(0, at - 10), -2):
         if code[before] == opmap["GET_AWAITABLE"]:
             return code[before + 1] == 1 and opname[code[at]] in ("SEND", "CACHE", "YIELD_VALUE")

@@ -37,7 +37,7 @@ class SharedAsyncioClient(EarlySharing, shared_class(ASYNCIO)):  # type: ignore[
     """A client without a block, for any event loop."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return shared, (self._config,)  # another process has one of its own
+        return shared, (self._config,)  # unpickles as the other process's own shared client
 
 
 def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> client.Client:

@@ -1,4 +1,9 @@
-"""The asyncio side of the bridge: tasks wait for the Trio thread, and a lost hold cancels them."""
+"""Lets asyncio tasks use the client, which runs in a background Trio thread (`client.bridge`).
+
+A task sends each call to that thread and awaits the outcome. A *body* is the program's code inside
+`async with`, or a callback. If the body's hold (a lock, lease or leadership) is lost, its task is
+cancelled.
+"""
 
 import asyncio  # noqa: TID251  (for programs that are written with it)
 import sys
@@ -25,7 +30,7 @@ _log = LibraryLog("asyncio")
 
 
 class Answers:
-    """The queue of outcomes and visits from the Trio thread to one task."""
+    """The queue from the Trio thread to one task: outcomes, and callbacks to run (`Visit`)."""
 
     def __init__(self) -> None:
         self.move_here()
@@ -51,10 +56,11 @@ class Answers:
     async def end(
         self, requests: int = 0, hurry: Callable[[], object] = lambda: None
     ) -> Outcome[Any]:
-        """Wait for the outcome, which comes soon, even if the task is cancelled.
+        """Wait for the outcome of a call or block that is ending, even if this task is cancelled.
 
-        requests: the number of cancellations already known. A further one is raised at the end.
-        hurry: cancels a long wait, such as that for the others at a barrier.
+        requests: how often the task was cancelled before. A further cancellation calls `hurry`, and
+            is raised once the outcome is there.
+        hurry: cancels a long wait, such as that for the other clients at a barrier.
         """
         cancelled: asyncio.CancelledError | None = None
         while True:
@@ -75,13 +81,12 @@ class Answers:
 
 
 def _note_wait(cancelled: asyncio.CancelledError, outcome: Outcome[Any]) -> None:
-    """Note the wait on the cancellation, from which asyncio raises its TimeoutError."""
+    """Note on the cancellation what the call waited for, so that a TimeoutError shows it."""
     for sentence in bridge.awaited_by(outcome):
         cancelled.add_note(sentence)
 
 
 def _requests() -> int:
-    """Return the number of pending cancellation requests of this task."""
     task = asyncio.current_task()
     return 0 if task is None else task.cancelling()
 
@@ -94,10 +99,10 @@ async def _wait(
     *,
     is_block: bool = False,
 ) -> Any:
-    """Return the result. If cancelled, give up and wait for the cleanup.
+    """Return a call's result. If cancelled, call `give_up` and wait for the cleanup on `ended`.
 
     refuse: gets a result that arrived after the cancellation.
-    is_block: whether giving up releases the result.
+    is_block: whether the call enters a block, whose hold `give_up` releases.
     """
     try:
         while isinstance(outcome := await answers.get(), Visit):
@@ -121,7 +126,7 @@ async def _wait(
 
 
 async def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
-    """Pause a task that Python is about to stop; return whether it paused. Holders go on."""
+    """At exit, pause a task of a daemon thread unless it has a hold; return whether it paused."""
     if not PROCESS.pauses_caller or any(
         each.body.holds for each in _inside.get(asyncio.current_task(), ())
     ):
@@ -151,7 +156,7 @@ _inside: dict[asyncio.Task[Any] | None, tuple["TaskBody", ...]] = {}
 
 
 def _bodies(task: asyncio.Task[Any] | None) -> list[Body]:
-    """Return the bodies that a task is in, except cancelled ones: the task may still clean up."""
+    """Return the bodies that a task is in. Cancelled ones are omitted, so that it can clean up."""
     return [each.body for each in _inside.get(task, ()) if not each.is_cancelled]
 
 
@@ -161,18 +166,17 @@ class TaskBody:
     def __init__(self, thread: TrioThread, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.thread = thread
         self._task: asyncio.Task[Any] | None = None
-        """The task that runs the body; None before the start and after either has ended."""
+        """The task that runs the body; None before the body begins, and once body or task ends."""
         self._handles: list[ref[Any]] = []
-        """The program's references to the block, through which another task may continue it."""
+        """Weak references to the block and its values. With these another task can go on."""
         self._loop = loop
         """The task's loop; None until a task waits for the body to begin."""
         self._requests = 0
         self.is_cancelled = False
-        """Whether the task was cancelled because the body had to end."""
 
     @cached_property
     def body(self) -> Body:
-        """The Trio thread's side of this body. Made lazily, because the two form a cycle."""
+        """The Trio thread's side of this body. Made lazily, because each refers to the other."""
         return Body(self.thread, self._on_over, self._line, self._is_gone)
 
     def begin(self, value: Any) -> Any:
@@ -183,7 +187,7 @@ class TaskBody:
         _inside[self._task] = (*_inside.get(self._task, ()), self)
         note_parent(self._task)
         if self.body.is_over:
-            self._cancel()  # the interruption came before there was a task
+            self._cancel()  # the hold was lost before `_task` was set
         return ASYNCIO.wrap(value, self.thread)
 
     def end(self, outcome: Outcome[Any]) -> None:
@@ -222,7 +226,7 @@ class TaskBody:
         return task
 
     def _is_left_by(self, task: asyncio.Task[Any]) -> None:
-        """Handle a task that ends before the body does, as a fixture's task does."""
+        """Handle a task that ends inside the block, as the setup of a pytest fixture does."""
         self._leave_task()
         function = getattr(task.get_coro(), "__name__", "")
         if self.body.holds and function in ("__aenter__", "enter_async_context"):
@@ -235,8 +239,8 @@ class TaskBody:
         if self._loop is None or not self._loop.is_closed():
             return False
         if self._task is None and any(each() is not None for each in self._handles):
-            return False  # it was passed on, as from one `asyncio.run` to the next
-        _inside.pop(self._task, None)  # nothing else will
+            return False  # the program kept the block, as from one `asyncio.run` to the next
+        _inside.pop(self._task, None)  # the task will never run again to remove itself
         return True
 
     def _line(self) -> str | None:
@@ -261,9 +265,10 @@ class TaskBody:
 
 
 class TaskScope(Enterable):
-    """A block that an asyncio task enters and leaves, and that a Trio task keeps open.
+    """An `async with` block that an asyncio task enters and leaves, and a Trio task keeps open.
 
-    The Trio thread has no reference to the scope, so the body can tell whether the program has one.
+    Only the program refers to this object. So a weak reference tells whether the program can still
+    leave the block after its task has ended.
     """
 
     def __init__(
@@ -285,7 +290,7 @@ class TaskScope(Enterable):
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
         if (lost := bridge.loss_in(value, self._thread)) is not None:
-            inside.body.end(Error(Abandoned()))  # no body has run: the block must not commit
+            inside.body.end(Error(Abandoned()))  # so that a transaction does not commit
             await self._ended.end(_requests(), self._hurry)
             raise lost
         wrapped = inside.begin(value)
@@ -321,7 +326,7 @@ class TaskScope(Enterable):
 
 
 class Asyncio(Flavour):
-    """The flavour in which a call is a coroutine."""
+    """How asyncio uses the client: each call is a coroutine."""
 
     def call(self, remote: Remote, function: Work, make: Callable[..., Errand] = Errand) -> Any:
         """Return a coroutine that runs the function in the Trio thread."""

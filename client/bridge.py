@@ -1,14 +1,18 @@
-"""The Trio thread, which runs all clients of a program that uses threads or asyncio.
+"""Runs all clients of a program that uses threads or asyncio, in one background Trio thread.
 
-1. An object that was made in the Trio thread stays there. Callers send functions to it.
+The *caller* is the program's thread or asyncio task. An *errand* is one of its calls, run as a Trio
+task. A *body* is the program's code inside a `with` block, or a callback; it runs in the caller. A
+*hold* is a lock, lease or leadership that a block has acquired.
+
+1. An object that was made in the Trio thread stays there. Callers send functions to that thread.
 2. A Trio context manager must end in the task that entered it. So one task keeps each block open,
    and waits while the body runs in the caller.
-3. A caller that stops waiting cancels the task and waits for its cleanup, so nothing stays on the
-   servers.
+3. A caller that stops waiting cancels its errand and waits for the cleanup, so no znode of the
+   errand stays on the servers.
 4. A lost hold is released only after its body has ended, as in Trio: no other holder enters early.
-5. A caller may wake long after it got a hold, as in a busy loop. If the hold is lost by then, the
-   body does not begin. A body whose loop was closed counts as ended.
-6. A fork starts its own Trio thread at first use. Older objects belong to the parent.
+5. A caller may wake long after it got a hold, for example if its event loop is busy. If the hold is
+   lost by then, the body does not begin. A body whose event loop was closed counts as ended.
+6. A forked child starts its own Trio thread at first use. It cannot use the parent's objects.
 """
 
 import os
@@ -37,12 +41,12 @@ from coord.frozen import define, frozen
 Result = TypeVar("Result")
 
 Tell = Callable[["Outcome[Any] | Visit"], object]
-"""Passes visits, and then the outcome, from the Trio thread to the caller."""
+"""Passes callbacks to run (`Visit`), and then the outcome, from the Trio thread to the caller."""
 
 _log = LibraryLog("bridge")
 
 HOME: ContextVar[Tell] = ContextVar("HOME")
-"""Sends a visit to the caller of this task."""
+"""Sends a `Visit` to the caller for which the current Trio task works."""
 
 
 LOOK_SECONDS = 5.0
@@ -50,7 +54,7 @@ LOOK_SECONDS = 5.0
 
 
 class Abandoned(BaseException):
-    """The outcome of a cancelled errand. Its arguments say what the errand waited for."""
+    """The outcome of a cancelled errand or body. Its arguments say what the errand waited for."""
 
 
 def is_abandoned(outcome: Outcome[Any]) -> bool:
@@ -131,16 +135,16 @@ class TrioThread:
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         """Schedule a synchronous function in the thread."""
-        if sys.is_finalizing():  # the thread is stopped: a finalizer would wait for ever
+        if sys.is_finalizing():  # Python has stopped the thread: a caller would wait for ever
             raise ClientClosed("the process has ended, and with it all clients")
         if self.is_foreign:
             raise ForeignUse("this is a fork of the process that connected: connect anew in it")
         try:
             self._token.run_sync_soon(function, *arguments)
         except BaseException:
-            # Python 3.14 lets a signal handler raise after `with` has taken Trio's lock and before
-            # its block begins. Every other thread would wait for that lock for ever.
-            with suppress(AttributeError, RuntimeError):  # this thread does not hold it
+            # In Python 3.14 a signal handler can raise after `with` has taken Trio's lock and
+            # before the block begins. The lock would stay taken, and block all other threads.
+            with suppress(AttributeError, RuntimeError):  # the lock was not left taken
                 self._token._reentry_queue.lock.release()  # noqa: SLF001
             raise
 
@@ -184,7 +188,7 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
-    """Return an item to its iteration if the caller gave up, so that no change is missed."""
+    """If a watch yielded a change after its caller gave up, have it yield that change again."""
     if function.func is Iteration.__anext__ and isinstance(outcome, Value):
         thread.soon(function.args[0].take_back, outcome.value)
 
@@ -234,11 +238,10 @@ class Body:
     _on_over: Callable[[], object]
     """Called in the Trio thread when the body has to end, as after a lost lock."""
     _line: Callable[[], str | None] = lambda: None
-    """Finds the line at which an asyncio body waits, which its thread does not show."""
+    """Finds the line at which an asyncio body waits. The thread's stack does not show it."""
     _is_gone: Callable[[], bool] = lambda: False
     """Whether the body's loop was closed. The body then counts as ended."""
     is_over: bool = attrs.field(default=False, init=False)
-    """Whether the body has to end."""
     runs_in: int = attrs.field(default=0, init=False)
     """The id of the thread that runs the body or its loop."""
     holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
@@ -268,7 +271,8 @@ class Body:
         """Wait for the body to end; return its result or raise its error."""
         try:
             await self._until_ended()
-        except trio.Cancelled:  # the body may still run to its end
+        # the hold is lost or the block cancelled: wait for the body (rule 4)
+        except trio.Cancelled:
             if not self._ended.is_set():
                 self.is_over = True
                 for errand in self.errands:
@@ -287,7 +291,7 @@ class Body:
                 await self._until_ended()
         assert self._end is not None
         if is_abandoned(self._end) and self.is_over:
-            await trio.sleep_forever()  # the cancellation takes its course
+            await trio.sleep_forever()  # raises the pending Cancelled
         return self._end.unwrap()
 
     async def _until_ended(self) -> None:
@@ -317,16 +321,15 @@ class Errand:
     thread: TrioThread
     _function: Callable[[], Awaitable[Any]]
     _tell: Tell
-    """Gets the outcome after the cleanup."""
     _asker: Asker
     _within: Sequence[Body] = ()
-    """The caller's bodies. If one has to end, the errand is cancelled."""
+    """The bodies that the caller is in. If one has to end, the errand is cancelled."""
     _context: Context = attrs.field(factory=copy_context, init=False)
     _scope: trio.CancelScope | None = attrs.field(default=None, init=False)
     _is_cancelled: bool = attrs.field(default=False, init=False)
     _visit: Visit | None = attrs.field(default=None, init=False)
     outcome: Outcome[Any] | None = attrs.field(default=None, init=False)
-    """Kept here too, because an interrupted caller may have dropped the outcome that it got."""
+    """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
 
     def start(self) -> None:
         """Start the task."""
@@ -338,7 +341,7 @@ class Errand:
         self.thread.soon(self.stop)
 
     def give_up(self) -> None:
-        """Cancel the errand and refuse its pending visit."""
+        """Cancel the errand, and skip the callback that waits for the caller, if any."""
         if self._visit is not None:
             self._visit.refuse()
         self.cancel()
@@ -391,7 +394,7 @@ class Errand:
 
 @define(eq=False)
 class ReadErrand(Errand):
-    """An errand that is a single read. It needs no task if the connection has room."""
+    """An errand that is a single read. It needs no task if the request can be sent at once."""
 
     _answer: Answer[Any] = attrs.field(kw_only=True)
     _post: Callable[[Answer[Any]], bool] = attrs.field(kw_only=True)
@@ -417,7 +420,7 @@ class ReadErrand(Errand):
 
     def _settled(self) -> None:
         self._is_posted = False
-        if self._answer.error is None or self._answer.is_lost:  # a task repeats the read
+        if self._answer.error is None or self._answer.is_lost:  # after a loss a task retries
             self.thread.spawn(self._run, self._context)
         else:
             self._end(capture(self._answer.result))
@@ -441,7 +444,7 @@ class Block:
         asker: Asker,
         within: Sequence[Body] = (),
     ) -> None:
-        """`tells[0]` gets the block's value or the failure to enter; `tells[1]` gets the end."""
+        """`tells[0]` gets the block's value or the error on entry; `tells[1]` its final outcome."""
         self._body = body
         self._enter = enter
         self._tell_entered, self._tell_ended = tells

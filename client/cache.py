@@ -100,7 +100,7 @@ class Cache(Mapping[str, Znode]):
         while True:
             seen, tree = self.published, self.snapshot()
             verdict = predicate(tree)
-            if isawaitable(verdict):  # it runs in another thread, or another loop
+            if isawaitable(verdict):  # a predicate of a blocking or asyncio program
                 verdict = await verdict
             if verdict:
                 await trio.lowlevel.checkpoint()
@@ -112,7 +112,7 @@ class Cache(Mapping[str, Znode]):
         """Wait until the state has every write that any client completed before this call."""
         await self._calls.sync()
         target = self._calls.loop.zxid
-        # Until the watch is set again, the state may come from another ensemble with other zxids.
+        # Wait for a full read too: an older state may have the zxids of a replaced ensemble.
         while not self._feed.mirror.is_visited or self.zxid < target:
             await self._next_update()
 
@@ -176,7 +176,7 @@ class CacheStates(Iteration[Tree]):
 @scope
 async def open_cache(calls: Calls, path: str, nursery: trio.Nursery) -> AsyncIterator[Cache]:
     """Keep a cache while a block runs. The block begins once the subtree has been read."""
-    calls.loop.check_use()  # a clearer error than the nursery's
+    calls.loop.check_use()  # after the close, `start_soon` would raise an obscure error
     cache = Cache(calls, path)
     body = trio.CancelScope()
     following = trio.CancelScope()

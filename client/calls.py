@@ -1,7 +1,8 @@
-"""Single requests on full server paths.
+"""Sends single requests for the client's operations and recipes. Paths include the chroot.
 
-A read whose reply was lost is repeated here, which is always safe. A write raises `ReplyLost`
-instead, for the caller that knows what the write means.
+A read whose reply was lost is retried here, which is always safe. A write raises `ReplyLost`
+instead, because only the caller can find out whether it was applied. A request that is given a
+`session` runs only in that session, and raises SessionChanged once it has ended.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -55,7 +56,7 @@ def acls_of(acl: Sequence[Acl] | None) -> tuple[Acl, ...]:
 
 @frozen
 class Calls:
-    """The requests of one client. Paths include the chroot."""
+    """The requests of one client."""
 
     loop: SessionLoop
     watches: WatchRegistry
@@ -68,12 +69,12 @@ class Calls:
 
     @property
     def plain(self) -> "Calls":
-        """The same requests without the guard of a hold: see `PinnedCalls`."""
+        """These calls without the check that a lock is still held, which `PinnedCalls` adds."""
         return self
 
     def listen(self, listener: EventListener) -> None:
-        """Register a listener, after removing the listeners that have left."""
-        with suppress(ClientClosed, RuntimeError):  # the first request raises these again
+        """Register a listener for watch events, after removing those that were closed."""
+        with suppress(ClientClosed, RuntimeError):  # the listener's first request raises it
             self.loop.check_use()
             self.loop.tidy()
         self.watches.listen(listener)
@@ -204,7 +205,7 @@ class Calls:
         self, path: str, acl: tuple[Acl, ...] = OPEN_ACL, *, container: bool = False
     ) -> None:
         """Create a znode and its ancestors where they are missing."""
-        ends = [len(path)] if path != "/" else []  # of the missing paths, the topmost last
+        ends = [len(path)] if path != "/" else []  # lengths of the missing paths, the topmost last
         while ends:
             is_container = container and len(ends) == 1
             try:
@@ -216,7 +217,6 @@ class Calls:
                 ends.pop()
 
     async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
-        """Create a znode if it is missing. Raise NoNode if its parent is."""
         flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
         try:
             await until_answered(partial(self.create, path, b"", flag, acl=acl))

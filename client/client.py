@@ -88,8 +88,10 @@ class Client(Operations):
     ends. A cancelled recipe leaves nothing on the servers. Recipes create their path and its
     ancestors if these are missing.
 
-    A hold, such as a lock, is an async context manager that waits in a fair queue. When the client
-    can no longer prove the hold, it cancels the body and raises LockLost. See `lock`.
+    A *hold* is the possession of a lock, a permit or a leadership during an `async with` block.
+    Clients get it in the order in which they asked. Each recent reply of a server *proves* that the
+    session, and so the hold, lasts a while longer. When that time runs out, the client cancels the
+    block's body and raises LockLost. See `lock`.
     """
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
@@ -656,7 +658,6 @@ class Client(Operations):
         return Queue(*self._shared(prove), self._below_root(path), layout, data)
 
     def _shared(self, prove: Prove | None) -> tuple[Calls, Janitor, Lines, trio.Nursery, Prove]:
-        """Return the arguments that every recipe with a hold takes."""
         if prove not in (None, *get_args(Prove)):
             raise ValueError(f'prove must be "sync" or "ping", not {prove!r}')
         prove = prove or self._calls.loop.config.prove
@@ -738,7 +739,8 @@ async def running(
     error: BaseException | None = None
     try:
         async with trio.open_nursery() as nursery:
-            # Takes no time. If cancelled, the shielded tasks would never move to this nursery.
+            # `start` returns at once. If it were cancelled, the client's shielded tasks would never
+            # move to this nursery.
             with trio.CancelScope(shield=True):
                 background = await nursery.start(_background, loop)
             background.start_soon(janitor.run)
@@ -762,7 +764,6 @@ async def running(
 
 
 def _only(error: BaseException) -> BaseException:
-    """Unwrap nested groups that hold a single error."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
@@ -773,8 +774,8 @@ async def _background(
 ) -> None:
     """Run the tasks of a client, until `connect` cancels them at the very end.
 
-    They are shielded, so that a cancelled body can still release its locks and close the session
-    over their connection. Those steps have time limits.
+    The tasks are shielded, so that a cancelled program still has a connection on which to release
+    its locks and close the session. `close_timeout` limits that cleanup.
     """
     with trio.CancelScope(shield=True), PROCESS.registered(loop):
         async with trio.open_nursery() as nursery:

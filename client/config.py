@@ -62,8 +62,6 @@ class ClientConfigError(PicklableError, ValueError):
 
 
 def _collect_faults(_cls: type, fields: list[Any]) -> list[Any]:
-    """Make each field's converter return its ValueError instead of raising it."""
-
     def attempt(read: Callable[[object], object], value: object) -> object:
         try:
             return read(value)
@@ -124,7 +122,7 @@ _SLIPS: Final = {
     r"[\\\u2018\u201c\u201d]|\u2019(?!\w)": "is left over from quoting",
     r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": "only looks like a separator",
 }
-"""Patterns that a znode's name may contain, but that are mistakes in a chroot unless escaped."""
+"""Likely mistakes in a chroot. A znode's name may contain them, but they must then be escaped."""
 _UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
 """Characters that Python calls printable, but that are invisible or replace undecodable bytes."""
 _SERVICE: Final = lazy_pattern(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
@@ -219,7 +217,6 @@ def _split_server(word: str) -> tuple[str, str]:
 
 
 def _chroot(written: str, *, is_url: bool) -> str:
-    """Return a path as the servers have it; "" for the root."""
     found = re.search(rf"\W{_SETTING}", written) or re.search(rf"\?{_SETTING}", unquote(written))
     if found:  # the rest may be secret, so it is not shown
         way = 'If the znode is called so, write "zk://" first, and "%3D" for "="'
@@ -351,11 +348,12 @@ def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
 
 PREFIX: Final = "COORD_"
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
-"""These variables belong to builds, tests, replicas, and the programs that commands start."""
+"""After the prefix, these begin variables that are not client settings: those of builds, tests and
+replicas, and those that `coord lock` and similar commands pass to their child."""
 _OF_A_SERVICE: Final = lazy_pattern(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
-"""The variables of a Kubernetes or Docker service. Two more are recognized by their values."""
+"""The variables of a Kubernetes or Docker service. `_ours` tells *_PORT and *_NAME by value."""
 
 
 def _settings_in(
@@ -409,8 +407,6 @@ IN_FLIGHT_MAX = 100_000
 
 
 SCHEMES = {"zk": False, "zookeeper": False, "tcp": False, "zks": True}
-"""How a URL may begin, and whether that means TLS."""
-
 _TRUTHS = {"true": True, "yes": True, "on": True, "1": True}
 _TRUTHS |= {"false": False, "no": False, "off": False, "0": False}
 _log = LibraryLog("config")
@@ -481,7 +477,7 @@ def _auths(value: Iterable[AnyAuth]) -> tuple[Auth, ...]:
 
 
 def _read_auth(value: Any) -> Auth:
-    """Read one identity. Its faults never show the credential."""
+    """Read one identity. Errors never show the credential."""
     if isinstance(value, Auth):
         return value
     if isinstance(value, str):
@@ -663,10 +659,10 @@ class Overrides(TypedDict, total=False):
 
 
 def _former_auth(environ: Mapping[str, str]) -> list[tuple[str, str]]:
-    """Return a second identity if the password ends in a newline, as in many Secrets.
+    """Return COORD_AUTH unstripped if it ends in a newline, as many Kubernetes Secrets do.
 
-    The first release took the newline as part of the password. Znodes with that identity in their
-    ACL may still exist, so the client sends both identities.
+    The first release took the newline as part of the password. ACLs may still name that identity,
+    so the client sends the password both with and without the newline.
     """
     text = environ.get(f"{PREFIX}AUTH", "")
     return [("auth", text)] if text.startswith("digest:") and text.endswith("\n") else []
@@ -698,7 +694,7 @@ def _texts_of_url(url: str) -> list[tuple[str, str]]:
 
 
 def _of_texts(texts: Iterable[tuple[str, str]], name: Callable[[str], str]) -> ClientConfig:
-    """Build a configuration from texts. `name` renames the keys in its faults."""
+    """Build a configuration from texts. `name` gives the key under which a fault is reported."""
     raw: dict[str, Any] = {}
     tls: dict[str, Any] = {}
     for key, text in texts:
@@ -720,7 +716,6 @@ def _of_texts(texts: Iterable[tuple[str, str]], name: Callable[[str], str]) -> C
 
 
 def _typed(field: str, text: str) -> bool | int | str:
-    """Convert a text to the field's type; return it unchanged if that fails."""
     if field in ("tls", "read_only", "follow_members", "check_hostname"):
         return _TRUTHS.get(text.lower(), text)
     return int(text) if field == "in_flight" and text.isdecimal() else text

@@ -1,7 +1,10 @@
-"""One connection: a reader, a writer, a pinger, and the requests that wait for replies.
+"""One connection to a server: its handshake, its pings, and the requests that wait for replies.
 
-The reader handles replies and events in wire order. It never waits for the tasks that it wakes, so
-user tasks cannot delay pings or each other.
+A reader task handles replies and watch events in wire order. It never waits for the tasks that it
+wakes, so user tasks cannot delay pings or each other.
+
+Some replies are *proofs*: they show that the session was alive when the request was sent. The
+client keeps its locks only while it has a recent proof; see `client.session`.
 """
 
 import os
@@ -76,7 +79,7 @@ class PendingRequest:
     is_sent: bool
     """Whether it was handed to a connection, so that servers may carry it out."""
     session: Session | None
-    """The session that it was sent in or is pinned to; None: unsent, and any session will do."""
+    """The session that it was sent in, or must be sent in; None: unsent, and any will do."""
 
     def __str__(self) -> str:
         since = f"sent {self.seconds:.1f} s ago" if self.is_sent else f"waits {self.seconds:.1f} s"
@@ -98,7 +101,7 @@ class Pending:
         self.opcode = opcode
         self.request = request
         self.then = then
-        """Called with the reply before the reader handles the next frame."""
+        """Called with the reply before the reader handles any later reply or event."""
         self.sent_at = 0.0
         """When it was sent, by the client's clock."""
         self.size = 0
@@ -114,7 +117,8 @@ class Pending:
             try:
                 await trio.lowlevel.wait_task_rescheduled(self._abandon)
             finally:
-                # After a RecursionError the reply would wake the task from some other wait.
+                # If the wait itself raised, as with RecursionError, the reply must not wake the
+                # task later from some other wait.
                 self._wake = None
 
     def when_settled(self, function: Callable[[], object] | None) -> None:
@@ -186,7 +190,8 @@ class Pending:
         """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
         reply = self.reply
         if reply.error:
-            # No variable for it: a cycle through this frame would keep a dropped watch alive.
+            # In a variable the error would form a cycle with this frame, which would keep a watch
+            # alive after the program has dropped it.
             raise self._error_of(reply, own)
         if decode is not None:
             return decode(reply.body)
@@ -226,7 +231,7 @@ RECEIVE_BYTES = 64 * 1024
 
 UNANSWERED_SECONDS = 2.5
 """The client pings a server that owes a reply and is silent for this long. After as long again it
-drops the connection, whatever the session timeout: a proxy may have lost its far side."""
+drops the connection, whatever the session timeout: a proxy may stay open for a dead server."""
 
 SLOWEST_BYTES_PER_SECOND = 32 * 1024
 """A large request gets time to travel at this rate before its reply is due."""
@@ -244,7 +249,7 @@ _REFUSALS = (SessionExpired.code, SessionMoved.code)
 DECIDED = frozenset(
     {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
 )
-"""The results of ORDERED requests that only the leader can give."""
+"""The results of ORDERED requests that only the leader can give. Other errors are no proof."""
 
 FAILURES = (
     OSError,
@@ -276,7 +281,7 @@ class SessionConnection:
         self.zxid = zxid
         """The last zxid seen; 0: none since the session began."""
         self.session: Session | None = None
-        """The attached session; None before the handshake."""
+        """The session that this connection serves; None before the handshake."""
         self.lost: str | None = None
         """Why the connection ended; None while it lives."""
         self.stream = stream
@@ -303,7 +308,7 @@ class SessionConnection:
         self.heard_at = trio.current_time()
         """When the server was last heard, by Trio's clock."""
         self.refused = ""
-        """Why the server refused an identity; it then closes the connection."""
+        """Why the server refused a credential, after which it closes the connection; else ""."""
 
     async def greet(
         self, session: Session | None, config: ClientConfig, *, read_only: bool = False
@@ -320,12 +325,12 @@ class SessionConnection:
             )
         response = await self._exchange_first(self._wire.connect_frame(request), ended)
         assert isinstance(response, ConnectResponse)
-        if not session_id:  # a new session, perhaps with another ensemble's zxids
+        if not session_id:  # a new ensemble may have lower zxids, so a new session starts at 0
             self.zxid = self._last_ordered_zxid = 0
         return response
 
     async def ask_first(self, opcode: OpCode, request: object) -> Reply:
-        """Return the reply to a request that must be answered before `run`."""
+        """Send a request of the handshake and return its reply, before `run` starts the reader."""
         self._xid += 1
         ended = "the server closed the connection instead of answering"
         frame = self._wire.encode_request(self._xid, opcode, request)
@@ -362,7 +367,8 @@ class SessionConnection:
         """End the connection, and fail all its requests."""
         if self.lost is None:
             self.lost = reason
-        self._scope.cancel()  # Trio may keep this frame, so it must not refer to a request
+        # Trio may keep this call's frame, so a request in a variable here would leak.
+        self._scope.cancel()
         self._settle_all()
 
     def _settle_all(self) -> None:
@@ -378,7 +384,7 @@ class SessionConnection:
     def _loss_of(self, pending: Pending) -> ReplyLost:
         if self.session is not None:
             self.session.doubts.update(pending.ephemerals)
-        # Requests run in order, so this one ran after the last answered one, if at all.
+        # Requests run in order. So if this one ran, its zxid is above that of the last reply.
         lost = ReplyLost(max(pending.zxid, self._last_ordered_zxid), self.session)
         lost.reason = self.refused
         return lost
@@ -436,7 +442,7 @@ class SessionConnection:
         return self._post_aside(self._auths, Xid.AUTH, Pending(OpCode.AUTH, request))
 
     def _post_aside(self, queue: deque[Pending], xid: Xid, pending: Pending) -> Pending:
-        """Send a request that has a fixed xid and its own queue."""
+        """Send a ping or a credential. These have fixed xids, so their replies match by queue."""
         frame = self._wire.encode_request(xid, pending.opcode, pending.request)
         pending.sent_at = self._clock()
         pending.zxid = self.zxid
@@ -445,7 +451,6 @@ class SessionConnection:
         return pending
 
     def _write_now(self, frame: bytes) -> bytes:
-        """Write what the socket takes now, without waking the writer; return the rest."""
         if self._is_writing or self._outbox or not isinstance(self.stream, trio.SocketStream):
             return frame
         if sys.platform == "win32":  # a socket is no file descriptor there
@@ -453,7 +458,7 @@ class SessionConnection:
         try:
             return frame[os.write(self.stream.socket.fileno(), frame) :]
         except OSError:
-            return frame  # the writer will get the error too
+            return frame  # the writer task meets the same error, and drops the connection
 
     def _send(self, frame: bytes) -> None:
         self._outbox.append(frame)
@@ -527,7 +532,7 @@ class SessionConnection:
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
         """Drop the connection: the session has expired or moved, and the request did not run.
 
-        The request is sent again, unless it is pinned to a session that has ended.
+        The next connection sends the request again, unless its caller demanded the expired session.
         """
         pending.settle(NotSent())
         if reply.error == SessionExpired.code:
@@ -540,8 +545,9 @@ class SessionConnection:
         """Ask for proofs that the session lives, and drop a server that gives none.
 
         The client pings after a third of the timeout without proof, and drops the connection after
-        another third. That leaves a third to find another server. If a hold needs sync as proof,
-        both times are halved. Requests in flight do not count: their replies may prove nothing.
+        another third. That leaves a third to find another server. While a lock with prove="sync" is
+        held, the client sends syncs instead, and both times are halved. It asks even while other
+        requests are in flight, because their replies may be no proof.
         """
         assert self.session is not None
         asked: Pending | None = None
@@ -568,7 +574,6 @@ class SessionConnection:
                 self.post_ping()
 
     async def _expect_replies(self) -> None:
-        """Drop a connection whose server is silent: see UNANSWERED_SECONDS."""
         while self.lost is None:
             left = UNANSWERED_SECONDS - self._unanswered_for()
             if left > UNANSWERED_SECONDS / 100:
@@ -578,12 +583,12 @@ class SessionConnection:
             if not self._pings:
                 self.post_ping()
             await trio.sleep(UNANSWERED_SECONDS)
-            await trio.sleep(UNANSWERED_SECONDS / 25)  # after a pause, let the reader run first
+            # If the whole process was paused, the reply may be unread: let the reader run first.
+            await trio.sleep(UNANSWERED_SECONDS / 25)
             if self.heard_at == heard_at:
                 raise ConnectionBroken("the server has fallen silent")
 
     def _unanswered_for(self) -> float:
-        """Return for how many seconds the server has owed a reply and sent nothing."""
         firsts = [queue[0] for queue in (self._pending, self._pings, self._auths) if queue]
         if not firsts:
             return 0.0
@@ -592,7 +597,6 @@ class SessionConnection:
         return waited - oldest.size / SLOWEST_BYTES_PER_SECOND
 
     def _is_overdue(self, patience: float) -> bool:
-        """Whether a ping has waited longer than `patience`, and not behind other replies."""
         if not self._pings or self._is_behind_replies(self._pings[0], patience):
             return False
         return self._clock() - self._pings[0].sent_at > patience
@@ -627,7 +631,7 @@ async def attach(
             raise ConnectionBroken("the server gives no session")
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
-        # `coord migrate` has moved our session here: a new session would own no znodes.
+        # The new id owns ephemeral znodes, so it is our session, renumbered by `coord migrate`.
         session.id, session.password = response.session_id, response.password or b""
     elif not gives or response.session_id != session.id:
         # A server may silently give a new session. The client must not take it for the old one.
@@ -646,7 +650,7 @@ async def _owns_anything(connection: SessionConnection) -> bool:
 async def attach_read_only(
     connection: SessionConnection, config: ClientConfig, clock: Clock
 ) -> Session:
-    """Open a local session on a server without a quorum.
+    """Open a read-only session, which only this server knows, on a server without a quorum.
 
     Raises ConnectionBroken if the server is not read-only, and so could give a real session.
     """

@@ -1,15 +1,18 @@
 """Ends the clients that are still connected when the process exits, and forgets them in a fork.
 
-1. Bodies in other threads lose their holds and get 1 s to end. A body that ends releases its hold.
-   From now on a daemon thread without a hold pauses at its next call, so it begins no new body. The
-   pause is limited, because a later `atexit` handler may wait for that thread.
-2. Shared clients without a hold close their sessions.
-3. The other sessions are closed only after Python has stopped all daemon threads, so that no body
-   runs beside the next holder. The library's thread is stopped too by then, so a finalizer closes
-   each session over a connection that was made beforehand.
+Closing a session frees its locks at once. But no *body*, the code inside a lock's `with` block, may
+still run when the next holder enters. So the exit has three steps:
+
+1. Bodies in other threads are told that their locks are lost, and get 1 s to end and release them.
+   From now on a daemon thread without a lock pauses in its next call of the client, so it enters no
+   new lock. The pause is limited, because a later `atexit` handler may wait for that thread.
+2. The process-wide clients of `shared()` close their sessions if they hold no lock.
+3. The other sessions are closed only after Python has stopped all daemon threads, and with them all
+   bodies. The client's own thread is stopped too by then, so a finalizer (`Farewell`) closes each
+   session over a socket that was connected beforehand.
 
 A worker of `multiprocessing` or Celery exits with `os._exit` and stops no thread first. There, step
-3 closes only the sessions without a hold.
+3 closes only the sessions that hold no lock.
 """
 
 import atexit
@@ -36,13 +39,11 @@ from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest
 
 GRACE_SECONDS = 1.0
-"""How long bodies have to end."""
-
 FAREWELL_SECONDS = 1.0
-"""The time limit for each step of the last connection, which closes a session."""
+"""The timeout of each socket operation of a `Farewell`."""
 
 UNWIND_SECONDS = 0.1
-"""How long threads have for the handlers around the blocks that they have left."""
+"""How long a thread gets to run its `except` and `finally` clauses after it has left a lock."""
 
 PAUSE_SECONDS = 3.0
 """How long daemon threads pause, counted from the first step."""
@@ -51,14 +52,13 @@ ENDS = "the process ends"
 
 THREAD_NAME = "coord client"
 CLOSERS: list[Callable[[], object]] = []
-"""Close the shared clients."""
+"""The functions that take step 2."""
 
 _CLOSE = (1).to_bytes(4) + OpCode.CLOSE_SESSION.to_bytes(4, signed=True)
-"""The request that closes a session: an xid and an opcode."""
-
 _MODULE = sys.modules[__name__]
-"""Python clears a module's names only while the module is referenced. Without this reference a
-daemon thread could keep the farewells from being finalized."""
+"""At exit Python clears a module's globals only if the module object is still referenced. Without
+this reference, a daemon thread could keep `_farewells` alive, and their finalizers would not
+run."""
 
 
 # A fork must forget its parent's Trio thread and clients. `os.fork` calls Python's hooks, but a
@@ -87,7 +87,7 @@ if hasattr(os, "register_at_fork"):
 
 
 class ProcessClients:
-    """The clients of this process, and the threads that run the bodies of their holds."""
+    """The clients of this process, and the threads in which their locks' bodies run."""
 
     def __init__(self) -> None:
         self.forget()
@@ -97,12 +97,13 @@ class ProcessClients:
         self._clients: dict[SessionLoop, tuple[trio.lowlevel.TrioToken, threading.Thread]] = {}
         self._is_watched = False
         self.runs_in: WeakKeyDictionary[Any, threading.Thread] = WeakKeyDictionary()
-        """Hold -> the thread of its body, if that is not the client's thread."""
+        """For each held lock, the thread of its body, if that is not the client's thread."""
         self.ended_by: threading.Thread | None = None
         """The thread that ends the process, once that has begun."""
         self._paused_until = math.inf
         self.news: SimpleQueue[Callable[[], object] | set[threading.Thread]] = SimpleQueue()
-        """For the ending thread: functions to call, and each client's interrupted threads."""
+        """To the exiting thread: `on_lost` callbacks to run, and from each client, once it has
+        finished a step, the set of threads whose locks it has ended."""
 
     @contextmanager
     def registered(self, loop: SessionLoop) -> Iterator[None]:
@@ -143,14 +144,13 @@ class ProcessClients:
         _farewells.extend(filter(None, map(_prepare_farewell, self._clients.copy())))
 
     def end_worker(self, **_signal: object) -> None:
-        """End the clients of a worker, unless a thread that Python will wait for may use them."""
+        """End the clients of a worker process, unless another non-daemon thread may use them."""
         notice_fork()
         if all(each.daemon or each is threading.current_thread() for each in threading.enumerate()):
             self.end_clients()
             self._in_each_client(self._close_if_free)
 
     def _in_each_client(self, step: Callable[[SessionLoop, threading.Thread], Any]) -> None:
-        """Run a step as a task in each client's Trio run, and wait for all of them."""
         clients = 0
         for loop, (token, thread) in self._clients.copy().items():
             if thread is not self.ended_by:
@@ -160,7 +160,7 @@ class ProcessClients:
         self._await_bodies(clients)
 
     async def _close_if_free(self, loop: SessionLoop, _own: threading.Thread) -> None:
-        # No `Farewell` here: the client still runs, and would take its session back.
+        # A `Farewell` would fail here: the client still runs, and would resume the session.
         loop.is_ending = True
         try:
             if loop.session is not None and not loop.session.holds:
@@ -169,7 +169,7 @@ class ProcessClients:
             self.news.put(set())
 
     async def _end_bodies(self, loop: SessionLoop, own: threading.Thread) -> None:
-        if own.name != THREAD_NAME:  # later `atexit` handlers may use the Trio thread's clients
+        if own.name != THREAD_NAME:  # `atexit` handlers may yet use blocking clients
             loop.is_ending = True
         holds = [*(loop.session.holds if loop.session else ()), *loop.leases]
         threads = {each: self.runs_in.get(each, own) for each in holds}
@@ -180,12 +180,12 @@ class ProcessClients:
             with trio.move_on_after(GRACE_SECONDS):
                 for hold in told:
                     await hold.given_back()
-        finally:  # the run of Trio may end with its body
+        finally:  # `trio.run` may return as soon as the body ends, and cancel this task
             self.news.put({threads[each] for each in told})
 
     def _await_bodies(self, clients: int) -> None:
         told: set[threading.Thread] = set()
-        with suppress(Empty):  # Trio is blocked
+        with suppress(Empty):  # a client's Trio loop is blocked: do not wait for it
             while clients:
                 news = self.news.get(timeout=GRACE_SECONDS + UNWIND_SECONDS)
                 if isinstance(news, set):
@@ -198,7 +198,7 @@ class ProcessClients:
                     sys.excepthook(*sys.exc_info())
         until = monotonic() + UNWIND_SECONDS
         for thread in told:
-            with suppress(RuntimeError, AssertionError):  # Python has not started it
+            with suppress(RuntimeError, AssertionError):  # a thread not started by Python
                 thread.join(max(0.0, until - monotonic()))
 
 
@@ -222,7 +222,7 @@ def _watch_worker() -> None:
 
 
 class Farewell:
-    """Closes a session when Python finalizes it. The names of the module may be gone by then."""
+    """Closes a session when Python finalizes this object. Uses no globals: they may be gone."""
 
     _is_finalizing = staticmethod(sys.is_finalizing)
     _getpid = staticmethod(os.getpid)

@@ -1,4 +1,4 @@
-"""Follows the ensemble's members in /zookeeper/config."""
+"""Watches /zookeeper/config, so that the client can also connect to servers that join later."""
 
 import re
 from collections.abc import Iterator

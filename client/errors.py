@@ -88,7 +88,6 @@ class PicklableError(Exception):
 
 
 def _made_of(cls: type[PicklableError], *arguments: object) -> PicklableError:
-    """Return an error with these `args`, as Python makes one before `__init__` runs."""
     return cls.__new__(cls, *arguments)
 
 
@@ -212,9 +211,9 @@ class LockLost(PicklableError):
 
 
 class NothingToGuard(LockLost, NoNode):
-    """`guard()` was called after the hold's block had ended.
+    """`guard()` was called on a lock or other hold after its block had ended.
 
-    It is also a NoNode, the error with which a stale guard fails a transaction.
+    It is also a NoNode, because a transaction fails with NoNode if its guard's hold has ended.
     """
 
 

@@ -1,9 +1,10 @@
-"""The single events of a znode or a subtree, and the gaps between them.
+"""Iterates over the single watch events of a znode or a subtree, and marks the gaps between them.
 
 Servers keep no history, so changes during a disconnection make no events. `Resynced` marks such a
-gap. With `fill`, the client keeps each znode's Stat, compares czxid, mzxid and pzxid after a gap,
-and makes synthetic events. Versions would miss a znode that was deleted and created again. A child
-that came and went within the gap shows only as a change of its parent.
+gap. With `zk.events(fill=True)`, the client keeps a *mirror*, a local copy of each znode's Stat.
+After a gap it compares czxid, mzxid and pzxid, and makes synthetic events for the differences.
+Comparing versions would miss a znode that was deleted and created again. A child that came and went
+within the gap shows only as a change of its parent.
 """
 
 from collections import deque
@@ -81,24 +82,24 @@ class Events(Iteration[Event | Resynced]):
 
 
 class QueueingFeed(Feed):
-    """The Stats of a znode or a subtree, and the events that the consumer has not taken yet."""
+    """Keeps the mirror up to date, and queues the events that the consumer has not taken yet."""
 
     allows_piecemeal = False
 
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         super().__init__(calls, path, recursive=recursive, has_data=False)
         self.changed: set[str] = set()
-        """The paths whose published state differs from what the consumer has seen."""
+        """The paths that have changed in the mirror since the consumer's state was updated."""
         self.mirror.changed = self.changed
         self.events = EventQueue(path, recursive=recursive)
 
     def on_added(self, reply: Reply) -> None:
-        """Start following, after a gap."""
+        """Handle the reply to addWatch: on success, read all znodes again and queue a gap."""
         super().on_added(reply)
         self.events.on_added(reply)
 
     def push(self, change: Change) -> None:
-        """Keep an event, and have the znode read."""
+        """Queue an event, and have the mirror read its znode."""
         self.events.push(change)
         super().push(change)
 
@@ -119,8 +120,9 @@ class Known(NamedTuple):
 class FilledEvents(Iteration[Event | Resynced]):
     """Like `Events`, but after a gap the differences come as synthetic events.
 
-    `_shown` is the state that the consumer knows from the events that it has taken. Once it has
-    taken all, the mirror supplies the zxids that the events lacked.
+    `_shown` is the state that the consumer knows from the events that it has taken. Events of older
+    servers have no zxid. So whenever the queue is empty, `_follow` copies the zxids from the
+    mirror.
     """
 
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
@@ -167,7 +169,6 @@ class FilledEvents(Iteration[Event | Resynced]):
         return event
 
     async def _catch_up(self) -> None:
-        """Queue `Resynced` and the differences between the mirror and `_shown`."""
         feed = self._feed
         while not feed.mirror.is_visited:
             await feed.work()
@@ -182,7 +183,6 @@ class FilledEvents(Iteration[Event | Resynced]):
         feed.changed.clear()
 
     def _follow(self) -> None:
-        """Copy zxids from the mirror, all of whose events the consumer has taken."""
         assert self._shown is not None, "there is a gap at the start"
         znodes = self._feed.mirror.nodes.znodes
         for below in self._feed.changed:

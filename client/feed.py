@@ -1,8 +1,8 @@
-"""Feeds a mirror: sets the watch, and sends the reads that the mirror asks for.
+"""Does the I/O for a `Mirror`, a local copy of a subtree: sets the watch, and sends its reads.
 
-The connection's reader passes replies and events to the mirror in wire order. The task that waits
-for the next state sends the reads, so an idle consumer costs no reads. Its backlog stays small,
-because the mirror needs each znode once, however often it has changed.
+The connection's reader task passes replies and events to the mirror in wire order. The reads are
+sent by the consumer, the task that waits for the next state, so an idle consumer costs no reads.
+The backlog of reads stays small, because the mirror reads a znode once, however often it changed.
 """
 
 from collections.abc import Callable
@@ -38,7 +38,7 @@ from coord.wire.requests import (
 )
 
 READS_MIN = 24
-"""The initial limit of reads in flight. That many of the largest replies fit a replica's buffer."""
+"""The initial limit of reads in flight: a server can buffer that many of the largest replies."""
 
 READS_MAX = 400
 """The highest limit of reads in flight. It leaves room for other tasks' requests."""
@@ -47,7 +47,7 @@ REPLIES_BYTES = 8 * 1024 * 1024
 """The limit of reply bytes in flight, estimated from the largest reply so far."""
 
 RESERVED = "/zookeeper"
-"""The servers write there without events, so a copy of it could not be kept right."""
+"""Left out of every mirror, because the servers change this subtree without sending events."""
 
 
 QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]] = {
@@ -55,7 +55,7 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
     Need.DATA: (OpCode.GET_DATA, GetDataRequest, WatcherType.DATA),
     Need.NAMES: (OpCode.GET_CHILDREN2, GetChildren2Request, WatcherType.CHILDREN),
 }
-"""The request for each need, and the kind of watch that it can set."""
+"""For each thing that the mirror may need: the request, and the kind of watch that it can set."""
 _LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
@@ -67,7 +67,7 @@ async def add_watch(calls: Calls, listener: EventListener) -> None:
 
 
 class Feed(EventListener):
-    """A mirror and its watch."""
+    """Keeps one mirror up to date."""
 
     allows_piecemeal = True
     """Whether one-time watches will do if the server has no persistent ones."""
@@ -105,7 +105,7 @@ class Feed(EventListener):
         if self._failure is not None:
             failure, self._failure = self._failure, None
             if self.has_watch:
-                self.mirror.begin()  # a retry may succeed
+                self.mirror.begin()  # start over, so that the next call retries
             raise failure
         if not self.has_watch:
             await self._set_watch()
@@ -131,7 +131,6 @@ class Feed(EventListener):
             self.mirror.begin()
 
     def _use_one_time_watches(self) -> None:
-        """Follow the subtree by one-time watches, which the reads set."""
         self.is_piecemeal = self.mirror.is_piecemeal = self.has_watch = True
         self.mirror.begin()
 
@@ -162,7 +161,8 @@ class Feed(EventListener):
         except Unimplemented:
             if not self.allows_piecemeal:
                 raise
-            self._calls.watches.is_piecemeal = True  # even if `on_added` was not called
+            # ZooKeeper before 3.6 lacks persistent watches. Record it even if `on_added` never ran.
+            self._calls.watches.is_piecemeal = True
 
     async def _send(self) -> None:
         connection = await self._calls.loop.room()

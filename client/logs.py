@@ -1,17 +1,17 @@
 """The loggers of this library: `coord.client` and those below it.
 
-Programs may configure them under the library's former name, `client`, too. So a line goes up two
-branches of Python's logger tree, which meet at the root.
+Programs may also configure them under the library's former name, `client`. So a log line goes up
+two *branches* of Python's logger tree, such as `coord.client.x` and `client.x` with their
+ancestors. The branches meet at the root logger.
 
-Rules
-
-1. A line must pass the level of each branch that has one, else that of the root; and the filters of
-   its own logger in both.
-2. Each handler in either branch gets it once, under the name that the line has in that branch.
-3. The root gets it if both branches propagate; under the former name until `coord` is configured.
+1. A line must reach the level of each branch that sets one; if neither does, that of the root. It
+   must also pass the filters of the lowest logger in both branches.
+2. Each handler in either branch gets the line once, under that branch's logger name.
+3. The root gets the line if both branches propagate. The line then has the former name, unless the
+   program has configured a logger of the `coord` branch.
 4. `dictConfig` disables the loggers that it was not told of. A disabled branch silences the line
-   unless the other one is configured.
-5. A program with a module `client` of its own has the logger `client` to itself.
+   unless the other branch is configured.
+5. If the program has a module `client` of its own, the logger `client` is not part of a branch.
 """
 
 import logging
@@ -20,7 +20,6 @@ from copy import copy
 from itertools import takewhile
 
 Branch = list[logging.Logger]
-"""A logger and its ancestors, without the root."""
 
 
 class LibraryLog(logging.Logger):
@@ -78,7 +77,8 @@ class LibraryLog(logging.Logger):
 
 
 def _has_another_client() -> bool:
-    return getattr(sys.modules.get("client"), "__name__", "") == "client"  # ours is coord.client
+    # our alias is named coord.client
+    return getattr(sys.modules.get("client"), "__name__", "") == "client"
 
 
 def _branch_of(logger: logging.Logger) -> Branch:

@@ -1,17 +1,18 @@
-"""Finds out by reading whether a write was done after its reply was lost.
+"""Finds out by reading whether a write was applied after its reply was lost.
 
 The client first syncs, so the new server has applied or refused all requests of the old connection.
 Then it compares two zxids: the last one seen before the write, and that of the znode's last change.
 If the znode has not changed since, the write did not run and may be sent again. If the znode was
-created earlier, it has existed all the time.
+created before the write, it has not been deleted in between, so its versions can be compared.
 
 A znode does not record who changed it. Another client may have written the same bytes with the same
 expected version, and taking its success for ours would count two increments as one. A caller that
-does not care passes `idempotent`: then the wanted state is enough.
+does not care passes `idempotent`: then the write counts as applied if the znode is as wanted.
 
-An ephemeral znode records its session, but not the task. `Session.doubts` counts the requests of a
-session that may have created it, so two tasks are never both told that they did. A create that was
-answered before the other's loss has an older zxid; later ones are counted.
+An ephemeral znode records its session, but two tasks of that session may both have tried to create
+it. So from a lost create on, `Session.doubts` counts the lost and the successful creates of that
+path. The lost create counts as applied only if it is the only one. A create that succeeded before
+the loss needs no counting: the znode's older czxid shows it.
 """
 
 from collections import Counter
@@ -47,10 +48,10 @@ def unless_away(operation: str, path: str, lost: ReplyLost) -> Iterator[None]:
 
 @frozen
 class LostWrite:
-    """A write whose reply was lost. The method that is named after the write decides it.
+    """A write whose reply was lost. `create`, `set` and the others each decide one kind of write.
 
-    It returns the write's result, raises its error, or raises OutcomeUnknown. None or False means
-    that the write is to be sent again.
+    Such a method returns the write's result, raises the write's error, or raises OutcomeUnknown. It
+    returns None or False if the write should be sent again.
     """
 
     _calls: Calls
@@ -68,23 +69,21 @@ class LostWrite:
             yield calls
 
     def _is_old(self, zxid: int) -> bool:
-        """Whether a change came before the write."""
         return zxid <= self._lost.zxid
 
     async def create(self, data: bytes, *, sequence: bool, marked: bool) -> tuple[str, Stat] | None:
-        """Decide a create."""
+        """Decide a create. `marked`: the znode's name begins with a marker unique to this call."""
         async with self._reads("create") as calls:
             if marked:
                 return await self._find_marked(calls)
             if not sequence:
                 with _doubting(self._owner, self._path):
                     return await self._find_named(calls, data)
-            if not await self._has_old_parent(calls):  # the name is unknown
+            if not await self._has_old_parent(calls):  # its number is unknown: look at the parent
                 raise _Undecided
             return None
 
     async def _has_old_parent(self, calls: Calls) -> bool:
-        """Whether the parent has gained and lost no child since before the write."""
         parent = await calls.exists(parent_of(self._path), session=self._owner)
         return parent is not None and self._is_old(parent.pzxid)
 
@@ -105,7 +104,7 @@ class LostWrite:
         raise NodeExists(calls.user_path(path)) from self._lost
 
     async def _find_marked(self, calls: Calls) -> tuple[str, Stat] | None:
-        """A missing znode may have been deleted already, so only an unchanged parent decides."""
+        """Find the znode by its marker. If it is missing, it may have been created and deleted."""
         parent, _, name = self._path.rpartition("/")
         names, about = await calls.children(parent or "/", session=self._owner)
         for path in (f"{parent}/{each}" for each in names if each.startswith(name)):
@@ -183,7 +182,7 @@ class LostWrite:
 
 @contextmanager
 def _doubting(owner: Session | None, path: str) -> Iterator[None]:
-    """Remove one doubt about an ephemeral znode if the block decides the create."""
+    """Take a lost create out of `Session.doubts` if the block finds its outcome."""
     is_known = False
     try:
         yield

@@ -1,25 +1,27 @@
 """Decides what to read so that a copy of a subtree always shows one moment. It does no I/O.
 
-An event names a changed znode but not its new content, so the client must read the znode. Meanwhile
-others change. The copy still shows single moments because of the order on the wire: a server sends
+A watch event names a changed znode but not its new content, so the client must read the znode.
+Meanwhile other znodes change. The mirror *publishes* a state, that is, shows it to the program,
+only if the servers' tree once was exactly so. It relies on the order on the wire: a server sends
 the event of a change before any reply that shows this change or a later one. Hence:
 
 1. What a reply says of a znode stays true until an event names the znode.
-2. The reply to a read covers every event that arrived while the read was in flight.
-3. After a reply that leaves nothing to read, the copy shows that moment. This is not so after an
-   event, which may be one of several from a transaction.
+2. The reply to a read includes the change of every event that arrived while the read was in flight.
+3. After a reply that leaves nothing to read, the copy equals the server's tree at that reply. This
+   is not so after an event, which may be one of several from a transaction.
 
 The mirror reads in passes: a pass reads everything that was needed when it began. If changes come
-faster than passes, case 3 never occurs. So the mirror keeps the end of each pass as a *cut*: a
-state that is known except for the znodes that the next pass reads.
+faster than passes, case 3 never occurs. So the mirror keeps a *cut*: the state at the end of a
+pass, which is known except for the znodes that changed during the pass.
 
-4. The next pass completes the cut, unless an event first names one of those znodes. That spoils the
-   cut. (With one-time watches no such event would come, so there the zxids in the Stat decide.)
-5. A znode that has spoiled a cut is *hot*. Every pass reads it for as long as it keeps changing, so
-   it is known at the end of each pass. The znodes are finite, so some cut gets complete.
+4. The next pass reads those znodes, and the completed cut is published. But if one of them changes
+   again before it is read, its state in the cut is lost: the cut is *spoiled*. An event tells of
+   that. A one-time watch that has fired sends none, so there the zxids in the Stat tell.
+5. A znode that has spoiled a cut is *hot*. Every pass reads it last, for as long as it keeps
+   changing, so that the next cut does not lack it. The znodes are finite, so some cut completes.
 
-After a lost connection the mirror visits all znodes again, from the root down. It reads data again
-only if the Stat shows that they have changed.
+After a lost connection the mirror *visits* all znodes: it reads them again from the root down. It
+reads a znode's data again only if the Stat shows that they have changed.
 """
 
 import enum
@@ -32,7 +34,7 @@ from coord.frozen import define
 from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
-"""If this many more reads are waiting than there are znodes, the mirror visits everything anew."""
+"""If the waiting reads outnumber the znodes by more than this, a new visit replaces them."""
 
 
 class Need(enum.IntEnum):
@@ -62,7 +64,6 @@ class Cut:
     is_whole: bool
     """Whether `news` is the whole state, and not just the differences."""
     heard: int
-    """How many events had arrived."""
 
 
 class Mirror:
@@ -72,7 +73,7 @@ class Mirror:
         self.published = 0
         """The number of published states that differ from the one before; 0 before the first."""
         self.zxid = 0
-        """The moment of the published state."""
+        """The zxid up to which the published state has all changes."""
         self.heard = 0
         """How many events have arrived."""
         self.included = 0
@@ -92,7 +93,7 @@ class Mirror:
         self.rest()
 
     def rest(self) -> None:
-        """Forget all work in progress: changes are no longer reported."""
+        """Forget all reads, because the watch is lost. The published state stays."""
         self.era += 1
         self._is_watching = False
         self._is_visiting = False
@@ -105,7 +106,7 @@ class Mirror:
         self._is_whole = False
         self._visited: set[str] = set()
         self._cut: Cut | None = None
-        self._open: set[ZnodeRead] = set()  # what the cut lacks
+        self._open: set[ZnodeRead] = set()  # the reads that the cut lacks
         self._hot: set[ZnodeRead] = set()
         self._named: set[ZnodeRead] = set()  # the hot reads that events named in this pass
 
@@ -190,7 +191,6 @@ class Mirror:
         self._answered(read, zxid)
 
     def _znode(self, path: str, stat: Stat, data: bytes | None) -> Znode | None:
-        """Return the znode as it is now; None if its data have changed and must be read."""
         if not self._has_data:
             return Znode(b"", stat)
         if data is not None:
@@ -246,7 +246,7 @@ class Mirror:
         elif is_held:
             self._visit_with(Need.NAMES, path)
         else:
-            self._visit_with(Need.DATA, path)  # its Stat tells whether it has children
+            self._visit_with(Need.DATA, path)  # the Stat in the reply tells whether it has children
 
     def _visit_with(self, need: Need, path: str) -> None:
         if self._is_visiting:
@@ -306,11 +306,11 @@ class Mirror:
             self._needs.pop(ZnodeRead(need, path), None)
         if self._known(path) is not None:
             self._news[path] = None
-        # Besides updating the parent's Stat, this starts a pass, whose end publishes the deletion.
+        # The parent's Stat has changed too. Reading it makes a pass, which publishes the deletion.
         self._hear(parent_of(path), Need.NAMES if self.is_piecemeal else Need.STAT)
 
     def _hear(self, path: str, *needs: Need) -> None:
-        """Note that a znode has changed, and what must be read of it."""
+        """Record that a znode has changed: spoil a cut that lacks it, and queue these reads."""
         if self._open or self._hot:
             reads = {ZnodeRead(need, path) for need in Need}
             lost = reads & self._open
@@ -322,7 +322,7 @@ class Mirror:
             self._ask(need, path)
 
     def _ask(self, need: Need, path: str) -> None:
-        """Add a read to the next pass, unless this pass still has it."""
+        """Add a read to the next pass, unless it is unsent or in flight in this pass (rule 2)."""
         if need == Need.DATA and not self._has_data:
             need = Need.STAT
         read = ZnodeRead(need, path)
@@ -330,7 +330,7 @@ class Mirror:
             self._needs[read] = None
 
     def _spoil(self) -> None:
-        """Give up the cut, which can never be completed. Keep what it knows as news."""
+        """Give up the cut. What it knows becomes part of the next state."""
         if self._cut is not None:
             self._news = {**self._cut.news, **self._news}
             self._is_whole = self._cut.is_whole

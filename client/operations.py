@@ -43,11 +43,10 @@ CONFIG = "/zookeeper/config"
 """The znode with the ensemble's configuration; the chroot does not apply."""
 
 PUT_AT_ONCE = 500
-"""The number of znodes that `put_many` puts at a time."""
 
 
 class Operations:
-    """The requests of a client, or of a hold: see `Held.client`."""
+    """The operations on znodes: of a client, or tied to a held lock as `Held.client`."""
 
     def __init__(self, calls: Calls) -> None:
         config = calls.loop.config
@@ -213,7 +212,7 @@ class Operations:
             errors = await putting.put(some)
             failures |= {self._user_path(path): error for path, error in errors.items()}
             told = None if progress is None else progress(done + len(some), len(wanted))
-            if isawaitable(told):  # it runs in another thread, or another loop
+            if isawaitable(told):  # a callback of a blocking or asyncio program
                 await told
         if failures:
             raise NotAllPut(failures, len(wanted))
@@ -526,6 +525,5 @@ class Operations:
     # Paths.
 
     def _full(self, path: str, *, sequence: bool = False) -> str:
-        """Return the path at the server."""
         refuse_odd_path(path[:-1] if sequence and path.endswith("/") and path != "/" else path)
         return self._chroot + path if path != "/" or sequence else self._chroot or "/"

@@ -8,7 +8,7 @@ import trio
 Item = TypeVar("Item")
 
 AT_ONCE = 200
-"""The requests of one call in flight: enough for a distant server, yet fair to other calls."""
+"""The limit of requests in flight for one call: enough to hide latency, yet fair to other calls."""
 
 
 async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[Item]) -> None:

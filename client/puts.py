@@ -59,13 +59,15 @@ class Puts:
     _calls: Calls
     _acls: tuple[Acl, ...]
     _is_new: dict[str, bool] = attrs.field(factory=dict, init=False)
-    """For each parent, whether it had no children at first. Then a create is tried before a set."""
+    """For each parent, whether it had no children when first seen. If so, its children are probably
+    new, and a create is tried before a set."""
 
     async def put(self, znodes: Mapping[str, bytes]) -> dict[str, Exception]:
         """Put some znodes; return the errors by path."""
         errors: dict[str, Exception] = {}
         left: Mapping[str, ReplyLost | None] = dict.fromkeys(znodes)
-        if self._calls is self._calls.plain:  # a batch cannot carry the guard of a hold
+        # Writes under a lock must each check the lock, which a batch cannot do.
+        if self._calls is self._calls.plain:
             left = await self._put_at_once(znodes)
 
         async def put_alone(path: str) -> None:
@@ -99,12 +101,11 @@ class Puts:
         return {path: each.loss for path, each in writes.items() if each.error != 0}
 
     async def _look_at(self, parents: Collection[str]) -> None:
-        """Find out which parents have children, and create the missing parents."""
         looks = {path: Pending(OpCode.EXISTS, ExistsRequest(path, watch=False)) for path in parents}
         await self._calls.exchange_all([*looks.values()])
 
         async def ensure(path: str) -> None:
-            with suppress(ZooKeeperError):  # the put of each child reports it
+            with suppress(ZooKeeperError):  # the put of each child will meet and report the error
                 await self._calls.ensure(path, self._acls)
 
         await for_each(ensure, [path for path, look in looks.items() if look.error])

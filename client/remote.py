@@ -1,11 +1,12 @@
-"""Proxies through which threads and event loops use the objects of the Trio thread.
+"""Proxies through which threads and asyncio use the client, which runs in a background Trio thread.
 
 A proxy class is generated from the real class, with the same name and methods, so each operation is
 written once:
 
-1. A coroutine becomes a call, and a context manager becomes a block.
-2. Other methods and properties run briefly in the Trio thread. Those of IN_PLACE and of a
-   `Collector` run in the caller, because they only read, or fill the caller's own object.
+1. A coroutine runs in the Trio thread while the caller waits. A context manager is entered and left
+   there too, while the code inside its block runs in the caller.
+2. Other methods and properties run briefly in the Trio thread. Two kinds run in the caller: those
+   in IN_PLACE only read, and those of a `Collector`, such as a transaction, only fill a list.
 3. An object without async methods, such as a Znode, is a value and needs no proxy.
 """
 
@@ -28,7 +29,7 @@ READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
     Client.get: Batch.get,
     Client.exists: Batch.exists,
 }
-"""The most frequent reads, which are sent without a task."""
+"""The most frequent reads. To save starting a Trio task, each is sent as a batch of one request."""
 
 
 IN_PLACE = frozenset({Cache.__getitem__, Cache.__iter__, Cache.__len__, Cache.children})
@@ -38,7 +39,6 @@ PROTOCOLS = frozenset(
     {"__getitem__", "__len__", "__contains__", "__iter__"}
     | {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
 )
-"""The special methods that a proxy forwards."""
 
 
 def is_remote(cls: type) -> bool:
@@ -76,13 +76,13 @@ def _in_thread(value: Any) -> Any:
 
 
 def _stop(remote: Remote) -> None:
-    """End an iteration that was dropped."""
+    """Stop a watch whose proxy the program has dropped."""
     if not remote._thread.is_foreign:
         remote._thread.soon(remote._target.stop)
 
 
 class Flavour(ABC):
-    """How threads, or asyncio tasks, make calls and enter blocks."""
+    """One way to use the client, from threads or from asyncio: how to call, and to enter blocks."""
 
     names: ClassVar[dict[str, str]] = {}
     """The special methods that have another name in this flavour."""
@@ -90,7 +90,7 @@ class Flavour(ABC):
     def __init__(self, block: type, inside: type) -> None:
         self._block = block
         self._inside = inside
-        """The class of the bodies that run in the caller."""
+        """The class that runs the program's callbacks in the caller: `ThreadBody` or `TaskBody`."""
         self._classes: dict[type, type[Remote] | None] = {}
 
     @abstractmethod
@@ -163,7 +163,7 @@ class Flavour(ABC):
         read = READS.get(function.func)
         if read is not None and type(remote._target) is Client:
             batch = remote._target.batch()
-            batch.is_used = True  # its one request goes alone
+            batch.is_used = True  # no warning: the request is sent without `batch.send`
             answer = read(batch, *function.args[1:], **function.keywords)
             post = remote._target._calls.loop.post_now
             return self.call(remote, function, partial(ReadErrand, answer=answer, post=post))
@@ -175,7 +175,7 @@ class Flavour(ABC):
     def _visitor(self, thread: TrioThread, given: Any) -> Any:
         """Wrap a callback so that it runs in the caller when the Trio thread calls it."""
         if not callable(given) or isinstance(given, type):
-            # Consume an iterator here, because its code belongs to the caller.
+            # An iterator may run the program's code, so consume it here, in the caller.
             return list(given) if isinstance(given, Iterator) else given
 
         async def visit(*arguments: Any) -> Any:
@@ -193,7 +193,7 @@ class Flavour(ABC):
         return self._block(remote._thread, partial(function, **options))
 
     def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Wrap a callback that the Trio thread calls while a block runs."""
+        """Wrap a callback that the client calls while a block runs, such as a health check."""
         return function
 
     def _do(self, remote: Remote, function: Make) -> Any:
@@ -209,7 +209,6 @@ class Flavour(ABC):
 
     @contextmanager
     def _open_at_once(self, remote: Remote, function: Make) -> Iterator[Any]:
-        """Enter and leave a synchronous context manager in the Trio thread."""
         ask = remote._thread.ask
         manager: AbstractContextManager[Any] = ask(function)
         value = ask(manager.__enter__)

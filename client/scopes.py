@@ -23,16 +23,14 @@ class Forgettable:
     """Warns if it is dropped unused, at the line that drops it."""
 
     forgotten: ClassVar[str]
-    """The warning's text."""
     is_used = False
-    """Whether it was used, or will be by somebody else."""
+    """Whether it was used, or was passed to code that will use it."""
 
     def __del__(self) -> None:
         if not (self.is_used or self._is_empty() or sys.is_finalizing()):
             warnings.warn(self.forgotten, RuntimeWarning, stacklevel=2)
 
     def _is_empty(self) -> bool:
-        """Whether the object would do nothing, and so needs no warning."""
         return False
 
 
@@ -50,7 +48,7 @@ class Enterable(Forgettable):
     if not TYPE_CHECKING:  # a type checker must still report unknown attributes
 
         def __getattr__(self, name: str) -> Any:
-            """Explain the mistake in `connect(…).get`: the block's value has the attribute."""
+            """Explain the mistake in `connect(…).get`: `get` belongs to what `with` yields."""
             where = (
                 f": ask what it gives, as in `with … as it: it.{name}`" if name[0] != "_" else ""
             )
@@ -59,7 +57,10 @@ class Enterable(Forgettable):
 
 @contextmanager
 def resting_on(failure: Callable[[], Exception | None]) -> Iterator[None]:
-    """After the block, raise `failure()` if there is one; add it as a note to any other error."""
+    """For a block that a background task may cancel: raise that task's `failure()`, if any.
+
+    If the block raises an error of its own, the failure becomes a note on that error.
+    """
     try:
         yield
     except Exception as error:
@@ -71,7 +72,7 @@ def resting_on(failure: Callable[[], Exception | None]) -> Iterator[None]:
 
 
 def is_made_of(group: BaseExceptionGroup[BaseException], error: BaseException | None) -> bool:
-    """Whether a nursery's group holds only this error, which Trio may have copied."""
+    """Whether a nursery's group contains only this error. Trio may have rebuilt nested groups."""
     return error is not None and _leaves(group) == _leaves(error)
 
 
@@ -82,7 +83,7 @@ def _leaves(error: BaseException) -> list[BaseException]:
 
 
 class Scope(Enterable, AbstractAsyncContextManager[Value]):
-    """A context manager that is made on entry. As a decorator it is entered at each call."""
+    """A context manager that calls `make` on entry. As a decorator it is entered at each call."""
 
     def __init__(self, make: Callable[[], AbstractAsyncContextManager[Value]]) -> None:
         self._make = make
@@ -104,7 +105,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
         return None if self._block is None else await self._block.__aexit__(kind, error, trace)
 
     def __call__(self, function: Callable[..., Awaitable[Result]]) -> Callable[..., Any]:
-        """Return a function that runs inside, each time in a block of its own."""
+        """Decorate a function, so that each call of it runs in a new block."""
         self.is_used = True
 
         @wraps(function)

@@ -1,8 +1,8 @@
-"""Chooses which server to try, and when to try again.
+"""Chooses which server the client tries next, and when it tries again.
 
 `coord.names` resolves names at each attempt. SRV records are looked up at the start, and again
-after all servers have failed. If a server does not answer within 0.25 s, the next one is tried in
-parallel, and the first connection wins.
+after a failed *pass*, in which every server was tried once. If a server does not answer within 0.25
+s, the next one is tried in parallel, and the first connection wins.
 """
 
 import contextlib
@@ -107,7 +107,7 @@ async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
 
 def _has_own_resolver() -> bool:
     """Whether the program has given Trio its own resolver, which then replaces the system's."""
-    resolver = trio.socket.set_custom_hostname_resolver(None)  # the only way to ask
+    resolver = trio.socket.set_custom_hostname_resolver(None)  # Trio has no getter
     trio.socket.set_custom_hostname_resolver(resolver)
     return resolver is not None
 
@@ -127,17 +127,14 @@ class ServerList:
         self._caches_names = uses_dns and not _has_own_resolver()
         self.open_stream = open_stream
         self._service = service_of(addresses[0][0])
-        """The SRV records; None if the servers were given directly."""
         self._given = list(addresses) if self._service is None else []
         self._order = self._given.copy()
         random.shuffle(self._order)  # so that the clients of an ensemble spread over it
         self._failed_attempts = 0
-        """Failed attempts in this pass over the servers."""
         self._failed_passes = 0
         """Passes in which all servers failed, since the last connection that lasted."""
         self._reasons: dict[tuple[str, int], str] = {}
         self._reached = addresses[0]
-        """The last server that accepted a connection."""
         self._logged: set[str] = set()
         self._members: list[tuple[str, int]] = []
 
@@ -148,7 +145,7 @@ class ServerList:
         return iter(self._order.copy())
 
     def follow(self, members: list[tuple[str, int]]) -> None:
-        """Also try the ensemble's members. The given names stay, as they may lead to members."""
+        """Also try the ensemble's members. The user's addresses stay: they may lead to members."""
         self._members = members
         wanted = {*self._given, *members}
         new = wanted.difference(self._order)
@@ -221,31 +218,31 @@ class ServerList:
 
     @property
     def why(self) -> str:
-        """The reason of each server that was tried."""
+        """Why each server that was tried has failed."""
         reasons = [f"{Address(*each)}: {why}" for each, why in self._reasons.items()]
         if self._service is not None and self._service.why:
             reasons.insert(0, self._service.why)
         return "; ".join(reasons) or "none was tried yet"
 
     async def complain(self, scope: trio.CancelScope) -> None:
-        """Log why no server serves, unless the scope is cancelled within TOLD_SECONDS."""
+        """Log why each server has failed, unless the scope is cancelled within TOLD_SECONDS."""
         with scope:
             await trio.sleep(TOLD_SECONDS)
             _log.warning("no server for %.0f s, trying on: %s", TOLD_SECONDS, self.why)
 
     def serves(self) -> None:
-        """Forget the reasons: a session is attached."""
+        """Forget why servers have failed, because one has accepted the session."""
         self._reasons.clear()
 
     def refuses(self, error: Exception) -> None:
-        """Record why the last server that accepted a connection does not serve."""
+        """Record why the last server that accepted a connection gave no session, or dropped it."""
         silence = isinstance(error, trio.TooSlowError)
         self._reasons[self._reached] = (
             "no answer" if silence else self._reason(*self._reached, error)
         )
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
-        """Count a failure of the first server, or of all; return whether the pass is over."""
+        """Count a failure of the front server, or of all; return whether the pass is over."""
         _log.debug("%s", why)
         self._rotate()
         self._failed_attempts = len(self) if all_failed else self._failed_attempts + 1

@@ -16,7 +16,7 @@ from coord.names import FIRST_S, FRESH_S
 STAGGER_SECONDS = 0.5
 """How long one name server has before the next one is asked as well."""
 ANSWER_SECONDS = 6.0
-"""The shortest wait for a name server. Repeating the query would lose its late answer."""
+"""The least timeout of a query. A shorter one would discard a slow name server's answer."""
 
 _last: dict[str, dict[tuple[str, int], int]] = {}
 """The last servers of each service, for clients that start while the DNS is down."""

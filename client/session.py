@@ -1,22 +1,24 @@
-"""One session: how long the client may rely on it, and the holds that depend on it.
+"""One session, and how long the client may rely on it and on its *holds*, such as locks.
 
-A server expires a session after the timeout T without a request. The server heard an answered
-request no earlier than it was sent. So the session lives at least until
+A server expires a session after the timeout T without a request. A reply is a *proof* that the
+session was alive no earlier than `sent_at`, when the request was sent. From the latest proof, the
+client relies on the session until
 
-    sent_at + T * (1 - DRIFT) - T * MARGIN
+    sent_at + T * (1 - DRIFT - MARGIN)
 
-where `sent_at` is that of the latest reply that counts as proof. That depends on the server:
+Which replies are proofs depends on the server, and the setting `prove` chooses:
 
-* A coord replica answers pings only while it is sure that the leader hears of them: then pings,
-  writes, sync and the greeting all count ("ping").
-* A ZooKeeper server answers pings even when it is cut off from its leader, which then expires the
-  session. So only replies that passed through the leader count: writes, sync and the greeting
-  ("sync"). Even these do not renew the session there; the server's own reports do, twice a tick.
-  T is at least two ticks, and the client syncs every T/6. So the leader last heard of the session
-  at most T/3 before `sent_at`, and the deadline is T/3 earlier.
+* "ping": a coord server answers pings only while it is sure that the leader hears of them. So the
+  replies to pings, writes, sync and the handshake are all proofs.
+* "sync": a ZooKeeper server answers pings even when it is cut off from its leader, which then
+  expires the session. So only replies that passed through the leader are proofs: writes, sync and
+  the handshake. Even these do not renew the session at the leader; a follower reports its active
+  sessions twice a tick. T is at least two ticks, so reports are at most T/4 apart. The client
+  syncs every T/6, so the leader has at least heard of the sync that was sent T/3 before `sent_at`.
+  The deadline is therefore T/3 earlier.
 
-The clock counts the time since boot, sleep included, if the system has one. Other clocks stand
-still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
+The clock counts the time since boot, sleep included, if the system has such a clock. Other clocks
+stand still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
 """
 
 import math
@@ -47,25 +49,25 @@ Clock = Callable[[], float]
 """
 
 DRIFT = 0.01
-"""Share of the timeout by which two clocks may differ over it: far more than good clocks do."""
+"""The share of the timeout allowed for drift between two clocks: far more than good clocks need."""
 
 MARGIN = 0.05
 """Share of the timeout that is left to cancel tasks before the session can expire."""
 
 UNHEARD = {"ping": 0.0, "sync": 1 / 3}
-"""Share of the timeout for which the leader may not yet have heard what a reply proves."""
+"""The share of the timeout by which the leader's last news of a session may precede a proof."""
 
 
 @define
 class Proofs:
-    """The latest answered requests of one session that prove that it lived."""
+    """When the latest proofs of one session were requested."""
 
     timeout: float
     """The timeout T of the session in seconds, as the server gave it."""
     heard: float
-    """When the latest answered ping, write, sync or greeting was sent."""
+    """When the latest answered ping, write, sync or handshake was sent."""
     ordered: float
-    """The same for what went through the leader: pings do not count."""
+    """When the latest answered write, sync or handshake was sent. These pass through the leader."""
 
     def add(self, sent_at: float, *, ordered: bool) -> None:
         """Record an answered request."""
@@ -117,8 +119,8 @@ class Session:
     holds: set[Hold] = attrs.field(factory=set, init=False, repr=False)
     """The holds that end with the session. A lost hold stays here until its body has ended."""
     doubts: Counter[str] = attrs.field(factory=Counter, init=False, repr=False)
-    """Path -> the number of requests that may have created this ephemeral znode. A path is here
-    only while the outcome of one such request is unknown."""
+    """For each ephemeral path whose create has lost its reply: how many requests of this session
+    may have created the znode. See `client.lost_replies`."""
     is_exported: bool = attrs.field(default=False, init=False, repr=False)
     """Whether the session stays open when its client closes."""
     is_inherited: bool = attrs.field(default=False, kw_only=True, repr=False)
@@ -132,7 +134,7 @@ class Session:
         return self.proofs.timeout
 
     def doubt_beside(self, made: list[str]) -> None:
-        """Count a successful create of these paths for those that are in doubt."""
+        """Count a successful create in `doubts`, for those of its paths that are there."""
         self.doubts.update([path for path in made if path in self.doubts])
 
     def end(self, reason: str) -> None:
@@ -213,7 +215,6 @@ class Watchdog:
         return self._lookout.explain(reason)
 
     def _look(self) -> float:
-        """End the overdue holds; return the seconds until the next check."""
         session = self._session
         if session is None or not session.holds:
             return math.inf

@@ -1,8 +1,13 @@
 """Keeps a session alive: connects, resumes it, and opens a new one after an expiry.
 
+All requests pass through here. They wait until the connection has *room*, which means fewer than
+`in_flight` unanswered requests. A request may be *pinned* to a session: it then fails instead of
+running in a later one. Locks and other *holds* need a recent reply as proof that their session
+lives (see `client.session`).
+
 With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
-local session, which can hold no lock. The search goes on, and all requests move to the first
-server that gives a real session.
+temporary session, which can hold no lock. The client keeps trying the other servers, and moves all
+requests to the first one that gives a real session.
 """
 
 import math
@@ -55,8 +60,6 @@ LASTING_SECONDS = 1.0
 """A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
 
 LOGGED = 10
-"""The number of unfinished requests that the log names at the close."""
-
 _log = LibraryLog("keeper")
 
 
@@ -67,7 +70,6 @@ class Waiting:
     since: float
     requests: Sequence[Pending]
     session: Session | None
-    """The session that the requests are pinned to, if any."""
 
 
 class SessionLoop:
@@ -103,9 +105,9 @@ class SessionLoop:
         """Whether the close has begun. No new hold can be acquired then."""
         self._connection: SessionConnection | None = None
         self._refusal: Exception | None = None
-        """Why new requests are refused. Those that already wait go on."""
+        """Set at the close: the error for new requests. Requests that already wait go on."""
         self._failure: Exception | None = None
-        """Why all requests fail."""
+        """The error for all requests, waiting ones too, once the client cannot go on."""
         self._lot = trio.lowlevel.ParkingLot()
         self._waiting: dict[Waiting, None] = {}
         """The tasks that wait for room, in order. A woken task stays here until it runs."""
@@ -117,7 +119,7 @@ class SessionLoop:
 
     @property
     def stream(self) -> trio.abc.Stream | None:
-        """The stream that the session is attached to; None without one."""
+        """The stream of the session's connection; None without one."""
         return self._live.stream if self._live and self.state is State.CONNECTED else None
 
     @property
@@ -150,11 +152,11 @@ class SessionLoop:
                     await self._aside(SessionConnection.post_ping, session)
 
     def hold(self, hold: Hold, session: Session) -> None:
-        """Watch a hold."""
+        """Have a hold end when its session can no longer be proved alive."""
         self._watchdog.hold(hold, session)
 
     def too_old(self) -> str:
-        """Return why a hold cannot be proved now."""
+        """Return the reason to give for a hold that has no recent proof."""
         if self.is_forked:
             return "this is a fork of the process that holds it"
         return self._watchdog.explain("its proof is too old")
@@ -188,8 +190,8 @@ class SessionLoop:
         """Send a request; return the result of `decode`, or the reply's record.
 
         A request that is pinned to `session` raises SessionChanged once that session has ended.
-        `then` gets the reply before the reader handles the next frame. Without `waits`, a missing
-        connection raises Away.
+        `then` gets the reply before any later reply or event is handled. If `waits` is false, a
+        missing connection raises Away.
         """
         pending = Pending(opcode, request, then)
         if self.instruments:
@@ -263,7 +265,7 @@ class SessionLoop:
             self._connection.post(Pending(opcode, request))
 
     def post_now(self, pending: Pending) -> bool:
-        """Send a request unless it must wait or be observed; return whether it was sent."""
+        """Send a request unless it must wait or instruments exist; return whether it was sent."""
         connection = self._connection
         if connection is None or connection.room <= 0 or self.instruments:
             return False
@@ -299,14 +301,14 @@ class SessionLoop:
     ) -> SessionConnection:
         """Return the connection once there is one with room for another request.
 
-        `pending` lists `requests` during the wait.
+        `requests` are those that the caller wants to send; `pending()` shows them during the wait.
         """
         waiting: Waiting | None = None
         while True:
             if self._failure is not None:
-                raise copy(self._failure)  # each has a traceback of its own
+                raise copy(self._failure)  # a copy, so that each caller gets its own traceback
             if session is not None and session.ended is not None:
-                self._on_room()  # pass on the room that woke this task
+                self._on_room()  # this task sends nothing, so wake another in its place
                 raise SessionChanged(session.ended)
             connection = self._live
             if connection and connection.room > 0 and session in (None, connection.session):
@@ -325,7 +327,6 @@ class SessionLoop:
     async def _aside(
         self, post: Callable[[SessionConnection], Pending], session: Session | None
     ) -> Reply:
-        """Send a ping or a credential, and return its reply."""
         self.check_use()
         while True:
             pending = post(await self.room(session))
@@ -349,7 +350,6 @@ class SessionLoop:
 
     @contextmanager
     def _observed(self, requests: Sequence[Pending]) -> Iterator[None]:
-        """Tell the instruments of requests, and after the block of their outcomes."""
         began = trio.current_time()
         calls = [Call(next(self._numbers), each.opcode, each.path) for each in requests]
         for call in calls:
@@ -373,7 +373,6 @@ class SessionLoop:
             self._idle.set()
 
     def _on_room(self) -> None:
-        """Wake as many waiting tasks as the connection has room for."""
         room = 0 if self._connection is None else self._connection.room
         if self._lot and room > 0:
             self._lot.unpark(count=room)
@@ -393,9 +392,10 @@ class SessionLoop:
         raise copy(away)
 
     async def attached(self) -> Session:
-        """Return the session once it is attached.
+        """Return the session once it has a connection.
 
-        A session that another client exported may still own that client's locks: wait for `own`.
+        A session from `export_session` may still own the earlier client's locks. This then also
+        waits until `own` reports their release.
         """
         self.check_use()
         while True:
@@ -488,7 +488,6 @@ class SessionLoop:
             self._detach(connection)
 
     async def _attach(self, nursery: trio.Nursery) -> SessionConnection:
-        """Return a connection with a session attached, once there is a server that gives one."""
         while True:
             await self.servers.look_up(nursery)
             connection = await self._try_next_server(nursery)
@@ -500,7 +499,7 @@ class SessionLoop:
                 self._wake()  # pinned requests fail now
 
     async def _try_next_server(self, nursery: trio.Nursery) -> SessionConnection | None:
-        """Ask a server for the session. A connection that is returned without one is closed.
+        """Ask a server for the session. If it gives none, return None or a closed connection.
 
         After all servers have failed, try read-only service if that is allowed, and back off.
         """
@@ -530,7 +529,7 @@ class SessionLoop:
         return trio.fail_after(self.servers.patience(self.config.session_timeout))
 
     async def _read_only(self, nursery: trio.Nursery) -> None:
-        """Find a read-only server, and send requests there during the search."""
+        """Find a read-only server, and send requests there until another gives a session."""
         for address in self.servers:
             connection = None
             try:
@@ -554,7 +553,6 @@ class SessionLoop:
         )
 
     def _replace(self, connection: SessionConnection, session: Session) -> None:
-        """Move to a connection with a session, and drop the read-only one if there is one."""
         _log.info("session %#x attached", session.id)
         asked = self.config.session_timeout
         if session is not self.session and session.timeout < asked:

@@ -1,4 +1,7 @@
-"""One client for a whole process. It connects at its first use, and again after a fork."""
+"""The *shared client*: one client for a whole process and its settings, without a `with` block.
+
+It connects at its first use, and again after a fork.
+"""
 
 import threading
 from collections.abc import AsyncIterator, Callable
@@ -20,7 +23,7 @@ from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
 
 LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)
-"""The methods whose results a shared client returns without connecting."""
+"""The methods whose results may be module globals. A shared client does not connect for these."""
 
 
 class _Lasting:
@@ -38,15 +41,14 @@ class _Lasting:
     @property
     def _target(self) -> Any:
         client = self._client._target  # noqa: SLF001
-        if self._made is None or self._made[0] is not client:  # another one after a fork
+        if self._made is None or self._made[0] is not client:  # a fork has a new client
             self._made = client, self._thread.ask(partial(self._make, client))
         return self._made[1]
 
-    __repr__ = object.__repr__  # must not connect
+    __repr__ = object.__repr__  # a proxy's repr would connect
 
 
 def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the shared client's version of a method in LASTING."""
     made = get_type_hints(function)["return"]
     remote = flavour.remote_class(get_origin(made) or made)
     assert remote is not None
@@ -61,14 +63,14 @@ def _lasting(flavour: Flavour, function: Callable[..., Any]) -> Callable[..., An
 
 
 def shared_class(flavour: Flavour) -> Any:
-    """Return the methods that a shared client has in a flavour, as a class."""
+    """Return the base class of shared clients for threads, or for asyncio."""
     remote = flavour.remote_class(Client)
     assert remote is not None
     return type("Client", (remote,), {each.__name__: _lasting(flavour, each) for each in LASTING})
 
 
 class Sharing:
-    """Opens the session of a shared client, in a block that no caller is in."""
+    """Enters the block of `connect` on behalf of the process, and stays in it until `close`."""
 
     @classmethod
     def of(cls, hosts: str | ClientConfig, overrides: Overrides) -> Self:
@@ -86,7 +88,7 @@ class Sharing:
         self._opening = threading.Lock()
         self._opened: tuple[ThreadScope, Client] | None = None
 
-    __repr__ = object.__repr__  # must not connect
+    __repr__ = object.__repr__  # a proxy's repr would connect
 
     @property
     def _thread(self) -> TrioThread:
@@ -115,7 +117,7 @@ class Sharing:
         return connect(self._config)
 
     def close(self) -> None:
-        """Close the session if it has no holds."""
+        """Close the session, unless it holds a lock or leadership."""
         if (opened := self._opened) is not None:
             scope, client = opened
             with suppress(Away):  # only read-only servers were found
@@ -125,7 +127,7 @@ class Sharing:
 
 
 class EarlySharing(Sharing):
-    """Returns the client before it is connected, so that no event loop is blocked."""
+    """For asyncio: returns the client before it is connected, so that no event loop is blocked."""
 
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[Client]:
@@ -144,10 +146,10 @@ class EarlySharing(Sharing):
 
 
 class SharedClient(Sharing, shared_class(THREADS)):  # type: ignore[misc]  # made at run time
-    """A client without a block."""
+    """A shared client for threads."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return shared, (self._config,)  # another process has one of its own
+        return shared, (self._config,)  # unpickles as the other process's own shared client
 
 
 _clients: dict[tuple[type, ClientConfig], Any] = {}

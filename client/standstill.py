@@ -1,11 +1,11 @@
-"""Finds code that blocks Trio, and logs its line.
+"""Finds the program's code that blocks Trio while a lock is held, and logs its file and line.
 
-While a task blocks, as in `time.sleep`, the client's tasks cannot run: they send no ping, and holds
-are lost. Trio cannot report that itself. So during a hold a thread checks once a second that Trio
-is making progress.
+While a task blocks, as in `time.sleep`, the client's tasks cannot run: they send no ping, and locks
+are lost. Trio cannot report that itself. So while the client holds a lock or a leadership, a thread
+checks once a second that Trio is making progress.
 
-A body that waits for a thread or is shielded blocks nobody, but it goes on after a loss. Its line
-is logged too.
+When a lock is lost, its *body*, the code in its `async with` block, is cancelled. A body that waits
+for a thread or is shielded goes on without the lock. Its line is logged too.
 """
 
 import os
@@ -31,7 +31,8 @@ _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parent}{os.sep}"
 _PATIENT = (str(Path(_CLIENT, "bridge.py")), str(Path(_CLIENT, "recipes", "leftovers.py")))
-"""The files whose shielded waits are expected: for a body in another thread, and for a release."""
+"""A lost lock's task may wait in these files without a warning: it waits for a body in another
+thread, or for the lock's release."""
 
 _log = LibraryLog("standstill")
 
@@ -73,7 +74,7 @@ def _line_in(stack: Iterable[traceback.FrameSummary]) -> str | None:
 
 @cache
 def _is_installed(file: str) -> bool:
-    """Whether a file belongs to a library: `pip --target`, pex and Bazel put those anywhere."""
+    """Whether a file belongs to a library, even outside site-packages, as with pex or Bazel."""
     path = Path(file)
     return not _INSTALLED.isdisjoint(path.parts) or any(
         each.name in _installed_in(each.parent) for each in (path, *path.parents)
@@ -82,20 +83,19 @@ def _is_installed(file: str) -> bool:
 
 @cache
 def _installed_in(folder: Path) -> set[str]:
-    """Return the names of the packages and modules that an installer has put into a folder."""
     names: set[str] = set()
     with suppress(OSError):
         for info in folder.glob("*.dist-info"):
             try:
                 lines = (info / "RECORD").read_text("utf-8", "replace").splitlines()
-            except OSError:  # reproducible builds drop it
+            except OSError:  # reproducible builds have no RECORD
                 lines = [info.name.partition("-")[0].lower()]
             names |= {line.partition(",")[0].partition("/")[0] for line in lines}
     return names
 
 
 def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]) -> None:
-    """Log the line of a body whose hold is lost, unless the body ends within 1 s."""
+    """Log the line of a body whose lock is lost, unless the body ends within 1 s."""
 
     async def look() -> None:
         await trio.sleep(PATIENCE_SECONDS)

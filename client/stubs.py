@@ -1,6 +1,7 @@
-"""Keeps the stubs of a checkout up to date, which a type checker trusts more than the sources.
+"""Keeps asyncio.pyi and blocking.pyi up to date in a checkout.
 
-A build writes them. In an editable installation the sources change after the build, as by a pull.
+A build generates these stubs, and a type checker reads them instead of the sources. In an editable
+installation the sources may change after the build, as by `git pull`.
 """
 
 from importlib.util import module_from_spec, spec_from_file_location

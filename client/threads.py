@@ -1,10 +1,12 @@
-"""The blocking side of the bridge: threads wait for the Trio thread, and learn of a lost hold.
+"""Lets threads use the client, which runs in a background Trio thread (`client.bridge`).
 
-A body in a thread cannot be cancelled. When it has to end, its current and later calls of this
-library raise the error that ends it.
+A thread sends each call to the Trio thread and waits for the outcome. A *body* is the program's
+code inside a `with` block, or a callback. It has to end when its hold (a lock, lease or leadership)
+is lost. A thread cannot be cancelled, so the body's current and later calls of this library raise
+an error instead, usually LockLost.
 
 A signal handler, such as that of Ctrl-C or of Celery's time limits, may raise anywhere in the main
-thread. So once a request has gone to the Trio thread, every exception here must cancel it.
+thread. So once a call has gone to the Trio thread, every exception here must cancel that call.
 """
 
 import re
@@ -39,7 +41,8 @@ _inside: ContextVar[tuple["ThreadBody", ...]] = ContextVar("_inside", default=()
 """The bodies that the caller is in, the outermost first."""
 
 _deadlines: ContextVar[tuple[list[float], ...]] = ContextVar("_deadlines", default=())
-"""The caller's deadlines. Each `fail_after` empties its own list, in whichever thread it ends."""
+"""The caller's deadlines, each in a list of its own. `fail_after` empties its list at its end,
+which works even if the block ends in another thread, with another context."""
 
 
 class Ended(Exception):  # noqa: N818  (it says what happened)
@@ -69,7 +72,7 @@ def fail_after(seconds: float) -> Iterator[None]:
 
 
 _asker = threading.local()
-"""The thread's identity in `client.askers`."""
+"""The thread's identity for the deadlock detection in `client.askers`."""
 
 
 def _waits_as() -> Asker:
@@ -77,7 +80,7 @@ def _waits_as() -> Asker:
 
 
 def _disown() -> None:
-    """Take a new identity: waiting behind an abandoned request is no deadlock."""
+    """Change the thread's identity: to wait for a lock that it has abandoned is no deadlock."""
     _asker.who = object()
 
 
@@ -93,13 +96,12 @@ class ThreadBody:
     def __init__(self, thread: TrioThread) -> None:
         self.thread = thread
         self.loss: Exception | None = None
-        """The error that was raised to end the body."""
         self._value: Any = None
         self._told: list[Callable[[], object]] = []
 
     @cached_property
     def body(self) -> Body:
-        """The Trio thread's side of this body. Made lazily, because the two form a cycle."""
+        """The Trio thread's side of this body. Made lazily, because each refers to the other."""
         return Body(self.thread, self._on_over)
 
     def begin(self, value: Any) -> Any:
@@ -161,12 +163,12 @@ class ThreadBody:
 
 
 def _around() -> Iterator[ThreadBody]:
-    """Yield the bodies that the caller is in: another thread may have left a block meanwhile."""
+    """Yield the bodies that the caller is in, except those that another thread has ended."""
     return (each for each in _inside.get() if not each.body.has_ended)
 
 
 def _demand_bodies() -> None:
-    for inside in (*_around(), *_inside.get()):  # bodies that another thread has left come last
+    for inside in (*_around(), *_inside.get()):  # open bodies first, then the ended ones
         inside.demand()
 
 
@@ -177,8 +179,8 @@ def _bodies() -> list[Body]:
 class _Exit:
     """An `__exit__` that works even if an interrupt comes just before its first line.
 
-    A `with` statement fetches the bound method before it enters, and drops it however the block
-    ends. A weak reference notices the drop.
+    A `with` statement fetches the bound `__exit__` before it enters, and drops it however the block
+    ends. A weak reference notices the drop, and calls `let_go`.
     """
 
     def __init__(self, leave: Callable[..., bool]) -> None:
@@ -207,7 +209,7 @@ class ThreadScope(ThreadBody, Enterable):
         self._is_left = threading.Event()
         self._is_open = False
         self.exit: ref[Callable[..., bool]] | None = None
-        """The bound `__exit__` that the `with` statement holds."""
+        """A weak reference to the bound `__exit__` that the `with` statement has fetched."""
 
     def open(self, context: Context | None = None, asker: Asker | None = None) -> Any:
         """Enter the block and return its value, but do not begin the body.
@@ -217,7 +219,7 @@ class ThreadScope(ThreadBody, Enterable):
         _pause_at_exit()
         entered = Answers()
         tells = (entered.put, self._hear_end)
-        if context is None:  # an empty one is false as well
+        if context is None:  # not `or`: an empty Context is false
             context = copy_context()
         block = context.run(Block, self.body, self._enter, tells, asker or _waits_as(), _bodies())
         self._hurry = block.life.cancel
@@ -241,9 +243,9 @@ class ThreadScope(ThreadBody, Enterable):
             if (lost := bridge.loss_in(value, self.thread)) is not None:
                 raise lost  # noqa: TRY301
             return self.begin(value)
-        except BaseException:  # an interrupt, too: nobody else would leave the block
+        except BaseException:  # even Ctrl-C: `with` calls no `__exit__` if `__enter__` raises
             with suppress(Exception):  # the original error is the one to raise
-                self.__exit__(Abandoned, Abandoned(), None)  # the block must not commit
+                self.__exit__(Abandoned, Abandoned(), None)  # so a transaction does not commit
             raise
 
     @_Exit
@@ -265,7 +267,6 @@ class ThreadScope(ThreadBody, Enterable):
             self._give_up()
 
     def _give_up(self, hurry: Callable[[], object] = lambda: None) -> None:
-        """Leave the block if it is open, and wait up to 1 s for that."""
         if not self.thread.is_foreign:
             try:
                 self.body.end(Error(Abandoned()))
@@ -284,9 +285,11 @@ class ThreadScope(ThreadBody, Enterable):
         if self.thread.is_foreign or not self._is_open:
             return False  # the block belongs to the parent process, or was left before
         self._is_open = False
-        self.exit = None  # an interrupt that comes as `let_go` runs would be lost
+        # Do not call `let_go` later: Python swallows a Ctrl-C in a weakref callback.
+        self.exit = None
         self.end(Value(None) if error is None else Error(error))
-        if self.thread.is_current:  # the garbage collector closes a generator in the Trio thread
+        # The garbage collector may close a generator in the Trio thread, which must not wait.
+        if self.thread.is_current:
             return False
         outcome = self._until_left()
         is_expected = bridge.is_body_error(outcome, error) or is_abandoned(outcome)
@@ -341,7 +344,7 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
 
 
 def _pause_at_exit(give_up: Callable[[], object] = lambda: None) -> bool:
-    """Pause a thread that Python is about to stop; return whether it paused. Holders go on."""
+    """At exit, pause a daemon thread unless it has a hold; return whether it paused."""
     if not PROCESS.pauses_caller or any(each.body.holds for each in _around()):
         return False
     give_up()
@@ -358,10 +361,10 @@ def _wait(
     *,
     is_block: bool = False,
 ) -> Any:
-    """Return the result. At a deadline or an interrupt, give up and wait for the cleanup.
+    """Return a call's result. At a deadline or an interrupt, give up and wait for the cleanup.
 
     refuse: gets a result that arrived after the interrupt.
-    is_block: whether giving up releases the result.
+    is_block: whether the call enters a block, whose hold `give_up` releases.
     """
     try:
         while isinstance(outcome := _next(answers), Visit):
@@ -385,7 +388,7 @@ def _wait(
 
 
 class Threads(Flavour):
-    """The flavour in which a call blocks."""
+    """How threads use the client: each call blocks."""
 
     names: ClassVar[dict[str, str]] = {"__aenter__": "__enter__", "__aexit__": "__exit__"}
     names |= {"aclose": "close", "__aiter__": "__iter__", "__anext__": "__next__"}

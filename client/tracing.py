@@ -19,7 +19,7 @@ class OpenTelemetryInstrument(Instrument):
     def __init__(
         self, tracer: trace.Tracer | None = None, meter: metrics.Meter | None = None
     ) -> None:
-        """None: the tracer and the meter that the process was set up with."""
+        """The tracer and the meter default to OpenTelemetry's global ones."""
         self._tracer = tracer if tracer is not None else trace.get_tracer("coord.client")
         meter = meter if meter is not None else metrics.get_meter("coord.client")
         histogram, counter = meter.create_histogram, meter.create_counter

@@ -51,7 +51,7 @@ class Paths(Protocol):
 
 
 class Standing(MultiOperation):
-    """A guard's second check, for holds whose znode has a name that a later hold can reuse."""
+    """A `Guard`'s check of a second znode's version, such as the entry that a claim is for."""
 
 
 @frozen
@@ -65,9 +65,9 @@ class Guard:
     """
 
     path: str
-    """The hold's znode, by the servers' path."""
+    """The znode that exists while the lock is held. The path includes the chroot."""
     standing: Standing | None = None
-    """A second check; None if the znode's name is unique."""
+    """A check that tells this hold from a later one at that path; None if the path is unique."""
     is_over: Callable[[], bool] = attrs.field(default=lambda: False, eq=False, repr=False)
     """Whether the holder's own client knows that the hold has ended."""
 
@@ -97,7 +97,6 @@ def demanded(guard: Guard | None, calls: Calls) -> tuple[MultiOperation, ...]:
 
 
 def _guard(given: object) -> Guard:
-    """Return a guard; raise ValueError for anything else, such as the hold itself."""
     if not isinstance(given, Guard):
         raise ValueError(f"a guard must be what held.guard() returns, not {given!r:.40}")  # noqa: TRY004
     return given
@@ -297,7 +296,7 @@ class Transaction(Collector[MultiOperation]):
 
 
 READS = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN})
-"""These are retried when their reply was lost."""
+"""Requests that a batch retries when their reply was lost."""
 
 METHODS = {
     OpCode.GET_DATA: "get",
@@ -307,8 +306,6 @@ METHODS = {
     OpCode.SET_DATA: "set",
     OpCode.DELETE: "delete",
 }
-"""The method of `Batch` that sends each."""
-
 HARMLESS = {OpCode.CREATE: NodeExists.code, OpCode.DELETE: NoNode.code}
 """Failures that need no warning: the znode exists already, or is gone already."""
 
@@ -459,7 +456,6 @@ def _errors(answer: Answer[Any]) -> Iterator[Exception]:
 
 
 def _warn(failures: Sequence[Exception]) -> None:
-    """Log the failures as one warning; raise an error of encoding instead."""
     for failure in failures:
         if isinstance(failure, jute.EncodeError):  # a bug in the program
             raise failure

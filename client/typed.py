@@ -115,8 +115,9 @@ def _made_of(
     accepted: tuple[type, ...],
     make: Callable[[Any], Structure] | None,
 ) -> None:
-    """Register a hook that builds the types that `concerns` selects only from `accepted` values.
+    """Make the converter refuse input that is not of an `accepted` type, as a text for a list.
 
+    concerns: selects the target types to which this applies.
     make: returns the function that builds such a type; None: use the converter's own.
     """
     looked_up: list[Any] = []
@@ -169,7 +170,7 @@ def _choose(value: object, cls: Any) -> Any:
 
 
 def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
-    """A constructor stops at the first validator that fails. This hook then runs them all."""
+    """Return a hook for an attrs class that reports all failing validators, not just the first."""
     make: Structure = converter.gen_structure_attrs_fromdict(cls)
 
     def structure(value: object, cls: Any) -> Any:
@@ -187,7 +188,6 @@ def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
 
 
 def _refusals(made: Any) -> list[Exception]:
-    """Return the errors of an object's validators, each with a note that names its field."""
     found: list[Exception] = []
     for field in attrs.fields(type(made)):
         try:
@@ -298,7 +298,8 @@ JSON = object.__new__(Codec)
 
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 """
-# `Codec()` would import cattrs and run attrs. `Codec.__getattr__` makes the converter when needed.
+# `Codec()` would import cattrs and compile the class's methods at each program's start. So the
+# fields are set by hand, and `Codec.__getattr__` makes the converter at its first use.
 object.__setattr__(JSON, "loads", from_json)
 object.__setattr__(JSON, "dumps", to_json)
 object.__setattr__(JSON, "name", "JSON")
@@ -460,7 +461,7 @@ class Typed(Generic[T]):
             while True:
                 found = since or await self.get()
                 value: T = change if since else change(found.value)
-                if isawaitable(value):  # it runs in another thread, or another loop
+                if isawaitable(value):  # a callback of a blocking or asyncio program
                     value = await value
                 try:
                     return await self._replace(operation, found.stat, value, *guards)

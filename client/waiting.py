@@ -1,7 +1,7 @@
-"""Notes that say what a cancelled call waited for, and the time limit of `wait=3`.
+"""Adds notes to a cancelled call that say what it waited for, and limits the wait of `wait=3`.
 
-The timeouts of Trio and asyncio raise their own errors, which the library never sees. It sees the
-cancellation and adds notes to it. A traceback shows the notes above the error.
+The timeouts of Trio and asyncio raise their own errors, which the library never sees. The library
+sees only the cancellation, and adds the notes there. A traceback shows them above the timeout.
 """
 
 import math
@@ -28,7 +28,7 @@ _log = LibraryLog("waiting")
 
 
 def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
-    """Note the wait on a cancellation. Of the notes of inner waits, only a request's stays."""
+    """Note what a cancelled call waited for. Of earlier notes, only a request's is kept."""
     notes = [f"waited for {what}"]
     earlier = getattr(cancelled, "__notes__", ())
     notes += [each for each in earlier if each.startswith(f"waited for {_REPLY}")]
@@ -58,7 +58,7 @@ def with_wait_limit(
 ) -> AbstractAsyncContextManager[Value]:
     """Return the block of `make(wait=…)`, with a time limit if `wait` is a number of seconds.
 
-    0 and 1 mean False and True. A negative number means no limit, as for Python's own locks.
+    The integers 0 and 1 mean False and True. A negative number means no limit, as in `threading`.
     """
     if isinstance(wait, bool):
         return make(wait=wait)

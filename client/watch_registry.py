@@ -1,8 +1,9 @@
 """The client's record of its watches and of the tasks that wait for them.
 
-Servers keep watches per connection, not per session. So a lost connection wakes every waiter, which
-then sets its watch again. Nothing here waits: notices are flags and bounded queues, set in wire
-order.
+A *waiter* uses a one-time watch, and only learns that it must read its znode again. A *listener*
+uses a persistent watch, and gets each event. Servers keep watches per connection, not per session.
+So a lost connection wakes all waiters and listeners, which then set their watches again. Passing on
+an event never blocks: it raises a flag or appends to a bounded queue, in wire order.
 """
 
 from collections import deque
@@ -19,7 +20,7 @@ from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
 
 EVENTS_MAX = 10_000
-"""The limit of events kept for one consumer. Beyond it, the kept events become a gap."""
+"""The limit of events queued for one consumer. Beyond it, one gap marker replaces them all."""
 
 EVENT_TYPES = frozenset(EventType)
 
@@ -28,7 +29,7 @@ _TOLD = {
     WatcherType.DATA: {*_EXISTENCE, EventType.NODE_DATA_CHANGED},
     WatcherType.CHILDREN: {*_EXISTENCE, EventType.NODE_CHILDREN_CHANGED},
 }
-"""The events that wake each kind of waiter. A waiter for children also waits for their parent."""
+"""The events that wake each kind of waiter. Both kinds wake if the znode appears or vanishes."""
 
 
 @frozen
@@ -82,9 +83,8 @@ class EventListener:
         self.asking: Callable[[Reply], None] | None = None
         """The callback of the addWatch request in flight; None without one."""
         self.has_watch = False
-        """Whether the server has the watch now."""
         self.is_piecemeal = False
-        """Whether one-time watches below the path replace the persistent one, as before 3.6."""
+        """Whether a one-time watch on each znode stands in, as ZooKeeper before 3.6 needs."""
 
     def concerns(self, change: Change) -> bool:
         """Whether it is an event of this listener."""
@@ -116,7 +116,7 @@ class EventListener:
 
 
 class EventQueue(EventListener):
-    """A listener that queues events for a consumer."""
+    """A listener that queues events for a consumer, and a *gap* where events may be missing."""
 
     def __init__(self, path: str, *, recursive: bool) -> None:
         super().__init__(path, recursive=recursive)
@@ -124,7 +124,7 @@ class EventQueue(EventListener):
         self._wake = trio.Event()
 
     def on_added(self, reply: Reply) -> None:
-        """Handle the reply to addWatch. A success queues a gap."""
+        """Handle the reply to addWatch. A success queues a gap: earlier changes sent no events."""
         super().on_added(reply)
         if self.has_watch:
             self._break()
@@ -143,7 +143,6 @@ class EventQueue(EventListener):
         self._wake.set()
 
     def _break(self) -> None:
-        """Queue a gap, unless the last item is one."""
         if not self._changes or self._changes[-1] is not None:
             self._changes.append(None)
 
@@ -157,7 +156,7 @@ class EventQueue(EventListener):
         return self._changes.popleft()
 
     def keep(self, number: int) -> None:
-        """Keep only the last `number` events. If there are fewer, keep the gaps too."""
+        """Drop all but the last `number` events. If there are fewer than that, drop nothing."""
         left = sum(change is not None for change in self._changes)
         are_there = left >= number
         while left > number or (are_there and self._changes and self._changes[0] is None):
@@ -211,7 +210,7 @@ class WatchRegistry:
         """
 
         def on_added(reply: Reply) -> None:
-            if listener.asking is on_added:  # else the request was cancelled, and will be repeated
+            if listener.asking is on_added:  # else it was cancelled or made void, and is repeated
                 listener.asking = None
                 listener.on_added(reply)
                 self._raise_flags(listener.path)
@@ -231,10 +230,10 @@ class WatchRegistry:
             waiter.raise_flag()
 
     def disturb(self, path: str) -> None:
-        """Make all watchers of a znode set their watches again, after the user changed its watches.
+        """Have a znode's watches set again after the program's `add_watch` or `remove_watches`.
 
-        A server does not tell the user's watches from the recipes', and servers before 3.9 keep
-        only one per znode and connection.
+        Such a call may have removed the library's own watches: a server does not tell them from the
+        program's, and ZooKeeper before 3.9 keeps only one watch per znode and connection.
         """
         self._raise_flags(path)
         for each in self._all_listeners():
@@ -279,7 +278,7 @@ class WatchRegistry:
                 listener.push(change)
 
     def interrupt(self, since: float) -> None:
-        """Report that the connection and its watches are gone. A server was last heard `since`."""
+        """Report that the connection and its watches are gone. `since`: when it was last heard."""
         self._armed.clear()
         for path in self._waiters:
             self._raise_flags(path)
@@ -288,7 +287,7 @@ class WatchRegistry:
             listener.drop(since)
 
     def sweep(self) -> Iterator[tuple[str, WatcherType]]:
-        """Remove those that have left; yield the watches that nobody needs any longer."""
+        """Remove the waiters and listeners that have left; yield the watches to remove."""
         while self._left:
             who = self._left.popleft()
             if isinstance(who, EventListener):
@@ -300,7 +299,7 @@ class WatchRegistry:
                         yield who.path, kind
 
     def _is_needed(self, path: str, kind: WatcherType) -> bool:
-        """Whether a watch is still needed. Any waiter may rely on the data watch of `exists`."""
+        """Whether a watch is needed. All waiters need the data watch, to see the znode created."""
         return (
             path in self._listeners
             or any(each.is_piecemeal and each.covers(path) for each in self._all_listeners())
@@ -316,7 +315,8 @@ class WatchRegistry:
                     self._armed.discard((path, kind))
                     yield path, kind
         elif listener.asked and listener.path not in self._listeners:
-            # Servers before 3.9 can only remove all kinds at once: the others read again.
+            # ZooKeeper before 3.9 can remove a persistent watch only together with all watches of
+            # the znode. So the znode's waiters must read again, which sets theirs anew.
             self._armed -= {(listener.path, kind) for kind in _TOLD}
             self._raise_flags(listener.path)
             yield listener.path, WatcherType.ANY

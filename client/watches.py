@@ -48,7 +48,7 @@ class Iteration(Generic[Item]):
                     return await self._next()
             finally:
                 self._waiting.discard(waiting)
-        self._leave()  # again: `_next` may have registered more during the close
+        self._leave()  # a second time: `_next` may have registered a watch after `stop`
         raise StopAsyncIteration
 
     def take_back(self, item: Item) -> None:
@@ -79,8 +79,7 @@ class Iteration(Generic[Item]):
     async def _next(self) -> Item:
         raise NotImplementedError
 
-    def _leave(self) -> None:
-        """Unregister from the watch registry, if there is anything to unregister."""
+    def _leave(self) -> None: ...
 
 
 class ZnodeWatch(Iteration[Item | None]):

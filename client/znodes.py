@@ -73,7 +73,7 @@ class Stat(NamedTuple):
 
 
 _fields_of = attrgetter(*(name.removesuffix("_ms") for name in Stat._fields))
-"""The wire's record has the same fields, except that its times lack the unit in their names."""
+"""Reads the fields of the wire's record, whose names for the times lack the "_ms"."""
 
 
 def writing(stat: Stat) -> tuple[int, int, int]:
@@ -109,7 +109,7 @@ class Znode(NamedTuple):
             raise DecodeError(f"a znode of {len(body)} bytes") from error
 
 
-# Subtrees. The paths are those below the root of the subtree, as behind a chroot: "/" is the root.
+# Subtrees. Their paths are relative to the subtree's root, which is "/", as with a chroot.
 
 
 def parent_of(path: str) -> str:
@@ -138,7 +138,7 @@ class Nodes:
     def __init__(self) -> None:
         self.znodes: dict[str, Znode] = {}
         self.names: dict[str, set[str]] = {}
-        """The names of those children that are here, by the path of the parent; never empty."""
+        """For each parent's path, the names of its children in `znodes`. No set is empty."""
 
     def put(self, path: str, znode: Znode) -> None:
         """Add a znode, or replace it."""

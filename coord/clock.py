@@ -1,8 +1,8 @@
 """Clocks for code that runs in a user's process, whose tests may freeze or move the time.
 
-freezegun and `mock.patch` replace attributes of the module `time`, and freezegun also every
-reference to them. So these clocks use a second instance of `time` that is not in `sys.modules`.
-time-machine patches the C functions, but only those for the time of day.
+freezegun and `mock.patch` replace functions of the module `time`; freezegun also replaces them in
+every module that has imported them. So these clocks use a second instance of `time` that is not in
+`sys.modules`. The library time-machine patches the C functions, but only those for the time of day.
 """
 
 import sys
@@ -15,7 +15,7 @@ _time: Final[Any] = BuiltinImporter.create_module(ModuleSpec("time", None))
 BuiltinImporter.exec_module(_time)
 
 _BOOT: Final = getattr(_time, "CLOCK_BOOTTIME", getattr(_time, "CLOCK_MONOTONIC", None))
-"""On macOS, CLOCK_MONOTONIC counts sleep. Windows has neither clock."""
+"""A clock that counts sleep: on macOS, CLOCK_MONOTONIC does. Windows has neither clock."""
 
 
 def monotonic() -> float:

@@ -70,7 +70,7 @@ class ReplicaConfig:
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
     peer: Address
     client: Address | None
-    """None only from a zoo.cfg that omits it. Then `client_address` says where to listen."""
+    """None only if a zoo.cfg omits it. The replica then listens at `Config.client_address`."""
     role: str = attrs.field(default="voter", validator=_one_of(ROLES))
 
 
@@ -78,8 +78,8 @@ class ReplicaConfig:
 class Config:
     """A replica's configuration file. Each field is a key that docs/configuration.md explains.
 
-    `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only at the founding.
-    Afterwards the configuration in the log overrides them.
+    `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only when a new
+    ensemble first starts. Afterwards the configuration in the replicated log overrides them.
     """
 
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
@@ -152,7 +152,7 @@ class Config:
 
     @property
     def reached(self) -> tuple[str, str] | None:
-        """The peer and client address to publish; None if the file has only a wildcard."""
+        """The peer and client address to tell other replicas; None if `peer` is a wildcard."""
         peer, client = self.own.peer, self.own.client
         if peer.is_wildcard and not self.is_alone:
             return None
@@ -191,7 +191,8 @@ class Config:
     def doubts(self) -> list[str]:
         """A warning for each setting that is valid, but probably a mistake.
 
-        A wildcard in this replica's own table is fine if the files of others give its address.
+        This replica's own address may be a wildcard, such as 0.0.0.0, because the other replicas'
+        files can give the real one. A replica that runs alone has no such help.
         """
         text = (
             '{0} = "{1}" of replica {2} is published, but nobody can dial it: write the address'
@@ -223,7 +224,7 @@ class Config:
 
     @property
     def has_tls_peers(self) -> bool:
-        """Whether links may use TLS, with certificates on both sides."""
+        """Whether links between replicas may use TLS, with certificates on both sides."""
         return self.tls_authority is not None
 
     @property
@@ -248,7 +249,7 @@ class Config:
 
     @property
     def members(self) -> tuple[EnsembleMember, ...]:
-        """The replicas in the form that consensus uses, with 0 for the unknown disk ids."""
+        """The replicas as consensus lists them. The file has no disk ids, so those are 0."""
         roles = {"voter": MemberRole.VOTER, "observer": MemberRole.OBSERVER}
         return tuple(
             EnsembleMember(item.id, 0, roles[item.role], str(item.peer), str(item.client or ""))
@@ -257,7 +258,7 @@ class Config:
 
     @property
     def shown(self) -> tuple[tuple[str, str], ...]:
-        """The output of the word `conf`, under ZooKeeper's names where it has them."""
+        """The answer to the four-letter word `conf`, under ZooKeeper's names where it has them."""
         places = {"clientPort": self.listen, "secureClientPort": self.tls_client_address}
         least_ms, greatest_ms = self.session_timeouts_ms
         return (
@@ -303,7 +304,6 @@ _READERS: dict[object, Callable[[object], object]] = {
     Address: Address.parse,
     tuple[str, ...]: lambda value: tuple(map(_text, _list(value))),
 }
-"""Converts a TOML value to a field's type, or raises ValueError."""
 
 
 def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
@@ -470,11 +470,10 @@ def _console_faults(config: Config) -> Iterator[str]:
 
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
-    """Find the addresses at which two things would listen."""
     taken = {*places, str(config.client_address)}
     tls, admin, metrics = config.tls_client_address, config.admin_address, config.metrics_address
     if tls is not None and str(tls) in taken:
-        # The published client address may be the TLS one, if nothing else listens there.
+        # This replica's `client` may name its TLS address, unless it also listens there in clear.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)
         if not is_told:
             yield f"tls_client_address = {tls} is the address of something else"

@@ -1,17 +1,16 @@
 """Builds a replica's TLS contexts, and checks its certificates.
 
-Rules
-1. TLS 1.2 or later, without resumption or renegotiation. Each connection shows its certificate, so
-   an expired one opens no connection.
-2. A replica trusts a peer only if the authority signed its certificate, and the subjectAltName
-   names the peer's configured host.
+1. TLS 1.2 or later, without resumption or renegotiation. So each new connection shows its
+   certificate, and an expired one is refused.
+2. A replica trusts a peer only if the certificate authority signed the peer's certificate, and the
+   subjectAltName names the peer's configured host.
 3. Changed files are read again before the next handshake. If they are unusable, the previous ones
-   stay in use and the read is retried. `coord.tasks.reporting` logs this at once, since the next
-   handshake may come only after the replica has lost its links.
-4. At its start a replica shakes hands with itself, and refuses a certificate that others would
-   refuse. It waits for one that is not valid yet: the host's clock may be behind until NTP sets it.
+   stay in use and the read is retried. `coord.tasks.reporting` checks the files too and warns at
+   once, because the next handshake may come only when the replica has lost its links to its peers.
+4. At its start a replica does a handshake with itself, and refuses a certificate that others would
+   refuse. If the certificate is not valid yet, the replica waits: NTP may not have set the clock.
 5. A replica warns long before a certificate expires. Open links survive the expiry and hide it, and
-   certificates that were made on the same day expire together.
+   the replicas' certificates often expire on the same day.
 """
 
 import contextlib
@@ -42,9 +41,7 @@ HINTS: Final = {
     "unsuitable certificate purpose": ": replicas show it as servers and as clients; if it has an"
     " extendedKeyUsage, that needs both serverAuth and clientAuth",
 }
-"""Hints to append to OpenSSL's messages."""
 _NOT_YET_VALID: Final = 9
-"""X509_V_ERR_CERT_NOT_YET_VALID"""
 
 
 @frozen
@@ -131,7 +128,7 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
 
 
 def _signers(files: CredentialFiles, issuer: object) -> Iterator[tuple[str, Path, dict[str, Any]]]:
-    """Yield the possible signers of the replica's certificate, up to an authority."""
+    """Yield the certificates in the files that may have signed the replica's, up to the root."""
     keys = {"tls_certificate": files.certificate, "tls_authority": files.authority}
     held = [(key, path, each) for key, path in keys.items() if path for each in _authorities(path)]
     issuers = [issuer]
@@ -145,7 +142,7 @@ def _signers(files: CredentialFiles, issuer: object) -> Iterator[tuple[str, Path
 
 def _authorities(path: Path) -> list[dict[str, Any]]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    with contextlib.suppress(OSError):  # the file is being replaced; the next look reads it
+    with contextlib.suppress(OSError):  # the file is being replaced; the next check reads it
         context.load_verify_locations(**authorities_in(path))
     return context.get_ca_certs()
 
@@ -168,7 +165,7 @@ def _context(protocol: int, files: CredentialFiles, mode: ssl.VerifyMode) -> ssl
 def _self_handshake(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]:
     """Return the certificate as others see it (rule 4); raises SSLError if they would refuse it."""
     if files.authority is None:
-        # Clients choose their own authorities, so only the validity period is checked.
+        # Without `tls_authority` the clients' trust is unknown, so check only the dates.
         dialer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         dialer.load_verify_locations(**authorities_in(files.certificate))
         dialer.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -233,8 +230,8 @@ def subjects_of(certificate: Mapping[str, Any], der: bytes | None) -> tuple[str,
     """Return the names that x509 ACLs may use for a certificate's subject; () without one.
 
     `certificate` and `der` are the two forms that `getpeercert` returns. The first name is
-    ZooKeeper's, which writes attributes without a keyword as numbers. The second uses OpenSSL's
-    names for them, as ACLs from earlier releases of coord do.
+    ZooKeeper's: it writes an attribute that is not in KEYWORDS as an object identifier and a hex
+    value. The second writes OpenSSL's name and the text, as ACLs from earlier releases of coord do.
 
     Source: javax/security/auth/x500/X500Principal.getName (RFC 2253).
     """
@@ -252,7 +249,7 @@ def subjects_of(certificate: Mapping[str, Any], der: bytes | None) -> tuple[str,
 
 
 def _subject_in_numbers(der: bytes) -> Iterator[list[str]]:
-    """Yield the parts of a certificate's subject, each with its attributes as number=#value."""
+    """Yield the parts of a certificate's subject, each a list of attributes as OID=#hex."""
     ((_, certificate),) = _elements(der)
     content = next(_elements(certificate))[1]
     # The subject follows an optional version, serial number, algorithm, issuer and validity.
@@ -263,7 +260,7 @@ def _subject_in_numbers(der: bytes) -> Iterator[list[str]]:
 
 
 def _elements(der: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each DER element twice: with its header, and without."""
+    """Yield a pair for each DER element: the whole element, and its content."""
     at = 0
     while at < len(der):
         start, length = at + 2, der[at + 1]
@@ -276,7 +273,6 @@ def _elements(der: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _dotted(kind: bytes) -> str:
-    """Decode an object identifier from DER."""
     numbers = [0]
     for byte in kind:
         numbers[-1] = numbers[-1] << 7 | byte & 0x7F

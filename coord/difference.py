@@ -1,8 +1,8 @@
-"""The difference between two versions of a znode's data, as lines for people.
+"""Shows the difference between two versions of a znode's data, as the lines of a diff.
 
 The first character of a line is its kind: `-` removed, `+` added, a blank for context, `@` for a
-position or a remark. No line contains a control character other than a tab. HTML needs its own
-escaping.
+position or a remark. No line contains a control character other than a tab. A caller that puts the
+lines into HTML must still escape them.
 """
 
 import json
@@ -17,9 +17,9 @@ from typing import Any, Final
 
 CONTEXT_LINES: Final = 2
 MATCHED_LINES_MAX: Final = 2000
-"""Matching takes quadratic time. A longer stretch that cannot be split is shown as replaced."""
+"""Matching takes quadratic time. A longer run of lines is split at a line that both versions have
+once. If there is no such line, the whole run is shown as replaced."""
 SPLITS_MAX: Final = 12
-"""How often a long stretch is halved before its parts are matched."""
 _ABSENT: Final = object()
 _BOM: Final = "\ufeff"
 _undecoded: Final = re.compile("[\udc80-\udcff]").findall
@@ -63,7 +63,7 @@ def _escaped(char: str) -> str:
 
 
 def _is_binary(text: str) -> bool:
-    """A few bytes that are not UTF-8 make no binary data: Java's properties are in Latin-1."""
+    """Whether data are binary. Text may have some non-UTF-8 bytes, as Java's Latin-1 files do."""
     odd = len(_undecoded(text))
     return "\0" in text or odd > len(text) / 4 or bool(odd and _has_controls(text))
 
@@ -73,8 +73,6 @@ def _summary(data: bytes) -> str:
 
 
 def _document(text: str) -> Any:
-    """Parse a JSON object or list; raises ValueError for other text, and where keys repeat."""
-
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         if len(found := dict(pairs)) < len(pairs):
             raise ValueError("a key comes twice")
@@ -101,7 +99,7 @@ def _json_difference(place: str, old: Any, new: Any) -> Iterator[str]:
 
 
 def _list_difference(place: str, old: list[Any], new: list[Any]) -> Iterator[str]:
-    """One inserted item does not count as a change of all items behind it."""
+    """Align the lists first, so that an inserted item does not show all later ones as changed."""
     for gone, come in _edits([*map(_written, old)], [*map(_written, new)]):
         if len(gone) == len(come):
             for i, j in zip(gone, come, strict=True):
@@ -151,7 +149,7 @@ def _edits(old: list[str], new: list[str]) -> list[tuple[range, range]]:
 def _edits_from(
     old: list[str], new: list[str], i: int, j: int, splits: int
 ) -> Iterator[tuple[range, range]]:
-    """Yield the edits between two stretches, which begin at the positions `i` and `j`."""
+    """Yield the edits between two runs of lines, which begin at `i` and `j` in the whole lists."""
     head = sum(takewhile(bool, map(eq, old, new)))
     tail = sum(takewhile(bool, map(eq, reversed(old[head:]), reversed(new[head:]))))
     old, new, i, j = old[head : len(old) - tail], new[head : len(new) - tail], i + head, j + head
@@ -168,7 +166,6 @@ def _edits_from(
 
 
 def _anchor(old: list[str], new: list[str]) -> str | None:
-    """Return the middle one of the items that occur exactly once on each side."""
     in_new = Counter(new)
     unique = [item for item, count in Counter(old).items() if count == in_new[item] == 1]
     return unique[len(unique) // 2] if unique else None

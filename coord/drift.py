@@ -1,7 +1,7 @@
-"""Finds where a replica's file differs from the ensemble's configuration.
+"""Finds where a replica's configuration file differs from the ensemble's configuration.
 
-After the founding, the configuration in the log overrides the file. An operator who edits or copies
-a file may not expect that.
+Once an ensemble has first started, the configuration in its replicated log overrides the file. An
+operator who edits or copies a file may not expect that.
 """
 
 import json
@@ -37,7 +37,7 @@ def drift(config: Config, in_force: Configuration) -> Iterator[str]:
 
 def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
     place = f"replica {own.id}:"
-    # A wildcard address only says where to listen. The other files give the real address.
+    # A wildcard address only says where to listen, so it is not compared with the published one.
     if not is_for_listening(own.peer_address):
         yield from _compared(f"{place} peer", own.peer_address, other.peer_address)
     if not is_for_listening(own.client_address):
@@ -46,7 +46,7 @@ def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
 
 
 def _role(member: EnsembleMember) -> str:
-    """A file lists a learner as a voter."""
+    """Return the role as a file writes it. A learner, which is to become a voter, counts as one."""
     return "observer" if member.role == MemberRole.OBSERVER else "voter"
 
 
@@ -55,7 +55,7 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
     if config.digest_algorithms:
         named, used = config.digest_algorithms, settings.digest_algorithms
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
-    # The file may omit the digest. A password's hash must not appear in the log.
+    # The file may omit `super_digest`. It is a password's hash, so the message omits its value.
     if config.super_digest not in ("", settings.super_digest):
         in_force = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
         yield f"super_digest: {in_force}"

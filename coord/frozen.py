@@ -1,16 +1,17 @@
-"""attrs classes whose methods are written when the class is first used.
+"""attrs classes whose methods are generated when the class is first used, for a faster start.
 
-attrs needs 0.5 ms to write and compile the methods of one class. coord has 300 classes, and a
-program uses few of them. `frozen` and `define` take the arguments of attrs' decorators and give the
-same class, in two steps:
+attrs needs 0.5 ms to generate and compile the methods of one class. coord has 300 classes, and a
+program uses few of them. `frozen` and `define` take the arguments of attrs' decorators and give an
+equivalent class, in two steps:
 
 1. The import makes the class with its slots. A `_Placeholder` stands for each attribute that attrs
-   adds.
+   would add.
 2. The first access to a placeholder, by a call of the class, `help()`, `pickle` or `attrs.fields`,
-   lets attrs make a twin of the class. The twin's attributes replace the placeholders.
+   lets attrs decorate a copy of the class, the *twin*. Its attributes replace the placeholders.
 
-Step 2 imports nothing and takes no lock, so threads, forks and upgrades do not disturb it. A class
-with `cached_property`, or with `super()` in a property alone, needs attrs' own decorator.
+Step 2 imports nothing and takes no lock. So it is safe in any thread, after a fork, and after the
+installed files were upgraded. Use attrs' own decorator for a class with a `cached_property`, or one
+that calls `super()` in a property but in no plain method: see `_redirect_super`.
 """
 
 from collections.abc import Callable, Iterable
@@ -45,7 +46,7 @@ class _Placeholder:
         # `inspect.signature` of newer Pythons passes the class as the instance.
         mro = instance.__mro__ if isinstance(instance, type) else owner.__mro__
         deferred = [cls for cls in mro if cls in _twin_makers]
-        # Bases first: once a class has a real method, its `super()` meets no placeholder.
+        # Complete the bases first, so that `super()` in a finished class meets no placeholder.
         for cls in reversed(deferred):
             if (make_twin := _twin_makers[cls]) is not None:
                 _complete(cls, make_twin())
@@ -119,7 +120,7 @@ def _own_slots(cls: type, fields: list[str]) -> tuple[str, ...]:
 
 
 def _redirect_super(members: Iterable[object], cls: type) -> None:
-    """`super()` finds its class in a cell that all methods of the class share."""
+    """Point `super()` at the new class, through the `__class__` cell that all methods share."""
     for method in members:
         if type(method) is FunctionType and method.__closure__:
             for name, cell in zip(method.__code__.co_freevars, method.__closure__, strict=True):
@@ -140,8 +141,9 @@ else:
     define = partial(_deferred, attrs.define)
     frozen = partial(_deferred, attrs.frozen)
     record = partial(_deferred, attrs.define, unsafe_hash=True)
-    """Like `frozen`, for the thirty or so objects that each write creates.
+    """Like `frozen`, but faster: for the thirty or so objects that the server creates for each
+    write.
 
-    The guard of a frozen class against assignments doubles the time of its `__init__`. A record has
-    no guard; the type checker refuses assignments instead.
+    A frozen class refuses assignments at run time, which doubles the time of its `__init__`. For a
+    `record`, only the type checker refuses them.
     """

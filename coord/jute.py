@@ -124,7 +124,7 @@ class Field:
     kind: Any
     """An `Encoding` for values and vectors, else a record class."""
     item: "Field | None" = None
-    """What a vector holds; None for all else."""
+    """The type of a vector's items; None for all other fields."""
 
 
 def _field(name: str, annotation: object) -> Field:
@@ -140,7 +140,6 @@ def _field(name: str, annotation: object) -> Field:
 
 
 def _item_annotation(annotation: object) -> object:
-    """Return T of Vector[T] or Items[T]."""
     (container, *_) = typing.get_args(annotation)
     if isinstance(container, types.UnionType) or typing.get_origin(container) is typing.Union:
         container = typing.get_args(container)[0]
@@ -154,7 +153,7 @@ def fields(cls: type) -> list[Field]:
 
 
 def _is_record(cls: type) -> bool:
-    """Like `attrs.has`, but without making attrs write the class's methods: see `frozen`."""
+    """Like `attrs.has`, which would make `coord.frozen` generate the class's methods too early."""
     return any("__attrs_attrs__" in vars(each) for each in cls.__mro__)
 
 
@@ -163,7 +162,6 @@ def _is_self_coded(cls: type) -> bool:
 
 
 def _size_min(field: Field) -> int:
-    """Return the fewest bytes that a value of this field takes."""
     if field.kind in _SCALARS:
         return struct.calcsize(">" + field.kind.value)
     if isinstance(field.kind, Encoding):
@@ -213,10 +211,10 @@ class _Source:
 
 
 class _DecoderSource(_Source):
-    """Source of a decoder. A record is built by the last expression, from plain variables."""
+    """Source of a decoder. It reads the fields into variables, and builds the record last."""
 
     def value(self, field: Field) -> str:
-        """Add what reads `field`; return the expression that is its value."""
+        """Emit code that reads `field`; return the expression for its value."""
         if field.kind in _SCALARS:
             return self.number(field.kind.value, self.name())
         if field.kind in _MAY_BE_NOTHING:
@@ -232,7 +230,6 @@ class _DecoderSource(_Source):
         return f"{self.constant(field.kind)}({values})"
 
     def flush(self) -> None:
-        """Emit the call that reads the collected numbers."""
         if self.run:
             run, targets = self.take_run()
             unpack = self.constant(run.unpack_from)
@@ -252,7 +249,6 @@ class _DecoderSource(_Source):
         return result
 
     def _sized(self, field: Field) -> str:
-        """Emit code for text, bytes or items, which begin with a length."""
         length, result = self.number("i", self.name()), self.name()
         self.flush()
         self.add(
@@ -307,14 +303,14 @@ class _DecoderSource(_Source):
 
 
 class _EncoderSource(_Source):
-    """Source of an encoder: the parts are joined by its last expression."""
+    """Source of an encoder. It collects expressions for bytes in `parts`, and joins them last."""
 
     def __init__(self) -> None:
         super().__init__()
         self.parts: list[str] = []
 
     def value(self, field: Field, value: str) -> None:
-        """Add what writes `value` as `field`."""
+        """Emit code that encodes the expression `value` as `field`."""
         if field.kind in _SCALARS:
             self.number(field.kind.value, value)
         elif field.kind is Encoding.TRAILING_BOOL:
@@ -335,7 +331,6 @@ class _EncoderSource(_Source):
                 self.value(each, f"{record}.{each.name}")
 
     def flush(self) -> None:
-        """Add the collected numbers as one part."""
         if self.run:
             run, values = self.take_run()
             self.parts.append(f"{self.constant(run.pack)}({', '.join(values)})")
@@ -345,7 +340,6 @@ class _EncoderSource(_Source):
         self.parts.append(expression)
 
     def joined(self) -> str:
-        """Return the expression of all parts so far, and start over."""
         self.flush()
         parts, self.parts = self.parts, []
         return parts[0] if len(parts) == 1 else f"b''.join(({''.join(p + ', ' for p in parts)}))"

@@ -11,7 +11,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 _IMPORTING: Final = threading.RLock()
-"""A fork waits for this lock. Otherwise the child could wait for ever for an unfinished import."""
+"""A fork waits for this lock. Otherwise it could copy another thread's unfinished import, for which
+the child would wait for ever."""
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
         before=_IMPORTING.acquire,
@@ -23,7 +24,7 @@ if hasattr(os, "register_at_fork"):
 class LazyModule:
     """A module that is imported, with these submodules, at the first access to an attribute.
 
-    Only for other packages than coord: by then an upgrade may have replaced coord's files.
+    Do not use it for coord's own modules: after an upgrade it would load those of another release.
     """
 
     def __init__(self, name: str, *submodules: str) -> None:
@@ -60,7 +61,7 @@ else:
 
 @contextmanager
 def lasting_imports() -> Iterator[None]:
-    """Wrap a command's imports, so that the garbage collector never scans their objects."""
+    """Wrap a command's imports: their objects live on, so the collector need not scan them."""
     was_enabled, modules = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:

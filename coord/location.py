@@ -23,7 +23,8 @@ def located(text: str) -> Path:
         user = path.partition("/")[0]
         raise ValueError(f"{text!r}: no home folder is known for {user}; write the whole path")
     literal = Path(text).absolute()
-    if path != text and literal.exists():  # an older release may have created it unexpanded
+    # an older release did not expand, and may have data there
+    if path != text and literal.exists():
         raise ValueError(f"{text!r} means {path}, but {literal} is there: move it, or remove it")
     return Path(path)
 

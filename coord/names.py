@@ -1,14 +1,13 @@
-"""The resolver of host names for replicas, clients and commands.
+"""Resolves host names for replicas, clients and commands, and outlasts failures of the DNS.
 
-Rules
 1. A name is looked up at each use, because its addresses may change.
 2. The process remembers each name's last addresses. It uses them if a look-up fails or takes longer
-   than FRESH_S; a late answer counts from the next use. "No such name" is a failure like any other,
+   than FRESH_S; a late answer is kept for the next use. "No such name" is a failure like any other,
    because a name server that has just started also says that.
 3. Each name has one look-up at a time, in a daemon thread. The system's resolver cannot be
    cancelled, and a hanging look-up must neither pile up threads nor delay the process's exit.
-4. A process may recall addresses that an earlier process found. Restarts often come with new
-   addresses, so the first look-up of such a name gets more time, RECALLED_S.
+4. `recall` loads addresses that an earlier process has saved. They are often stale after a restart,
+   so the first look-up of such a name gets more time, RECALLED_S.
 """
 
 import contextlib
@@ -60,7 +59,7 @@ class _LookUp:
 
     @contextlib.contextmanager
     def waking(self, wake: Callable[[], object]) -> Iterator[float]:
-        """Have any thread call `wake` when the look-up ends. Yield the seconds to wait."""
+        """During the block, call `wake` when the look-up ends. Yield the seconds to wait for it."""
         self._waiting.add(wake)
         try:
             left_s = self._fresh_until - monotonic() if self.name in _last else FIRST_S
@@ -75,7 +74,6 @@ class _LookUp:
 
 
 def _begin(name: str) -> _LookUp:
-    """Return the running look-up, or start one (rule 3)."""
     fresh = _LookUp(name)
     before = _newest.get(name)
     if before is not None and not before.is_over:
@@ -130,9 +128,10 @@ def look_up_blocking(host: str) -> tuple[str, ...]:
 
 
 def served_family(answers: Mapping[str, bool]) -> list[str]:
-    """Return the addresses of the family in which most servers answered; IPv4 wins a tie.
+    """Return the IPv4 or the IPv6 addresses, whichever had more answers; IPv4 wins a tie.
 
-    A name often has addresses of both families, while its servers listen at only one.
+    `answers` says for each address whether a server answered there. A name often has addresses of
+    both families, while its servers listen at only one.
     """
     families = ([ip for ip in answers if (":" in ip) == is_six] for is_six in (False, True))
     return max(filter(None, families), key=lambda ips: sum(answers[ip] for ip in ips))
@@ -157,4 +156,4 @@ def forget() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_newest.clear)  # their threads stay in the parent
+    os.register_at_fork(after_in_child=_newest.clear)  # a fork has no look-up threads

@@ -22,8 +22,8 @@ _KEY: Final = b" PRIVATE KEY-----"
 _ENCRYPTED: Final = b"ENCRYPTED"
 """Appears in the first or second line of an encrypted key."""
 TRY_AGAIN_S: Final = 1.0
-"""Unusable files are retried even if unchanged: on a slow clock, a new certificate is valid
-late."""
+"""Unusable files are read again after this long even if unchanged: a new certificate may be refused
+only because this host's clock is behind."""
 _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 
 
@@ -43,7 +43,8 @@ def load_identity(context: ssl.SSLContext, certificate: Path, key: Path | None) 
 def _as_ascii(path: Path | None) -> bytes | None:
     """Return a PEM file converted to ASCII; None if OpenSSL should read the file itself.
 
-    Dropping all other bytes also handles mixed encodings, which PowerShell's `>>` produces.
+    It drops zero bytes and non-ASCII bytes instead of decoding. That also works for a file in mixed
+    encodings, which PowerShell's `>>` produces.
     """
     with suppress(OSError):
         data = path.read_bytes() if path is not None and path.is_file() else b""
@@ -96,11 +97,10 @@ _SAID: Final = {
     "wrong version number": "it does not speak TLS",
     "unexpected eof while reading": "it ended the connection, and may not speak TLS",
 }
-"""Plain words for OpenSSL's handshake errors."""
 
 
 def reason_of(error: ssl.SSLError, own: str = "this replica") -> str:
-    """Describe a failed handshake from the side of `own`."""
+    """Describe a failed handshake. `own` names this side; "it" in the text is the other side."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is refused: {error.verify_message}"
     words = (error.reason or str(error)).lower().replace("_", " ")
@@ -135,7 +135,7 @@ class Renewed(Generic[Made]):
         warn: Callable[[str], None],
         now_s: Callable[[], float] = monotonic,
     ) -> None:
-        """`make` raises ValueError for unusable files. Only this first call passes it on."""
+        """`make` raises ValueError for unusable files: here to the caller, later as a warning."""
         self._files = files
         self._make = make
         self._warn = warn
@@ -200,7 +200,8 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
     try:
         load_identity(context, certificate, key)
     except (OSError, ValueError) as error:
-        is_piped = getattr(error, "errno", None) == errno.ESPIPE  # then `ssl` hides the reason
+        # `ssl` reports any fault in a key that it read from a pipe as ESPIPE.
+        is_piped = getattr(error, "errno", None) == errno.ESPIPE
         if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
             raise
         reason, content = getattr(error, "reason", None), _content(key)

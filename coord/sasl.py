@@ -38,9 +38,8 @@ if TYPE_CHECKING:
 NAMES: Final = ("name/host@REALM", "name@REALM", "name/host", "name")
 """The forms in which ACLs can name a Kerberos principal."""
 UNPROTECTED: Final = b"\x01\0\0\0"
-"""No security layer, and so a maximum message size of 0."""
+"""The message that offers no security layer (no signing or encryption), with a buffer size of 0."""
 SHOWN_MAX: Final = 60
-"""The log shows at most this much of a user's name."""
 
 
 class KeytabError(Exception):
@@ -84,7 +83,6 @@ class TicketLogin(Login):
     """One client's login with a Kerberos ticket."""
 
     def __init__(self, context: "gssapi.SecurityContext", form: str) -> None:
-        """`form` is one of `NAMES`."""
         self._context = context
         self._form = form
         self._has_offered = False
@@ -137,14 +135,13 @@ def logins(
 
 
 def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
-    """Return a factory of contexts that accept tickets for any service in the keytab."""
     try:
         import gssapi
     except ImportError:
         raise KeytabError(
             f"it needs what is not installed: {sys.executable} -m pip install gssapi"
         ) from None
-    # No replay cache is needed: a replayed ticket cannot wrap the messages that follow it.
+    # No replay cache is needed: an eavesdropper has the ticket, but no key to wrap its reply.
     store = {"keytab": str(keytab), "rcache": "none:"}
     try:
         credentials = gssapi.Credentials(usage="accept", store=store)
@@ -154,5 +151,4 @@ def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
 
 
 def _reason(error: Exception) -> str:
-    """Return the last and most specific text in a GSSAPI error."""
     return str(error).rpartition("): ")[2]

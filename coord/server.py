@@ -1,6 +1,8 @@
 """Runs one replica: opens its storage, builds its parts, and runs their tasks in one nursery.
 
-If the replica finds its tree or log damaged, `run` builds it again in the same process.
+The storage has the log, and the *tree*: the znodes and sessions. If the replica finds either
+damaged, `run` closes the replica and builds a new one in the same process. A damaged tree is marked
+as *distrusted* first, so that the new replica asks the leader for a snapshot.
 """
 
 import gc
@@ -72,10 +74,11 @@ AUDIT_LOG = logging.getLogger("coord.audit")
 AUDIT_LOG.setLevel(logging.INFO)  # whatever --log-level says
 E = TypeVar("E", bound=Exception)
 STARTS_SKIPPED = 1 << 16
-"""An overtaken replica skips this many start numbers. It replays the log from the beginning, so
-later starts may follow the first one that it meets."""
+"""Each start of a replica has a higher number, which tags its writes. A replica that finds a newer
+start of its own in the log (OvertakenError) restarts this far above that number, because the rest
+of the log may contain still newer ones."""
 DELETIONS_KEPT = 4096
-"""The most deletes that the console can take from the replica at a time."""
+"""The replica remembers this many deletes, so that the web console sees locks change hands."""
 RELOADS_MAX = 3
 """A replica that needs more rebuilds has a fault that no snapshot repairs, so the process ends."""
 
@@ -89,7 +92,7 @@ class StopError(Exception):
 
 
 class Server:
-    """The `Driver` of one `Replica`, with its loop, its disk threads and its monitoring."""
+    """Gives one `Replica` its clocks, sockets, disk threads and monitoring, as its `Driver`."""
 
     def __init__(self, config: Config, storage: Storage, service_manager: ServiceManager) -> None:
         """Raises for a damaged tree, or one from a newer release. The storage stays open then."""
@@ -139,7 +142,7 @@ class Server:
         self._poller.flush_all()
 
     def install(self) -> Store:
-        """Switch to the tree that the log names now."""
+        """Switch to a received snapshot's tree, which the log has recorded as the valid one."""
         self._checkpointer.install()
         index = self._storage.tree.point.index
         text = f"received a snapshot: the state after entry {index}; clients have to connect again"
@@ -147,7 +150,7 @@ class Server:
         return self._storage.tree
 
     def name_tree(self, name: str) -> None:
-        """Have the log name a received tree in place of the distrusted one."""
+        """Record in the log that a received snapshot's tree replaces the distrusted tree."""
         self._end_writes()
         self._storage.log.name_tree(name)
 
@@ -211,7 +214,7 @@ class Server:
         return None
 
     def _serve_http(self, nursery: trio.Nursery, listeners: Listeners) -> list[Chore]:
-        """Open the admin and the metrics address, if any, and return the console's chores."""
+        """Open the admin and metrics addresses, if any; return the web console's periodic jobs."""
         config, chores = self.config, []
         try:
             if config.admin_address is not None:
@@ -237,14 +240,18 @@ class Server:
         lifecycle.finish_loading()
 
     async def _create_write_ahead_file(self) -> None:
-        """Create the write-ahead file once the format level rules out releases that ignore it."""
+        """Create the file that speeds up small log writes, once all replicas' releases can read it.
+
+        An older release would ignore the file and lose its entries. The ensemble's format level
+        shows when such a release can no longer run.
+        """
         wait_s = 0.1
         while True:
             await trio.sleep(wait_s)
             wait_s = min(2 * wait_s, 10)
             level = self.replica.machine.settings.format_level
             if self.replica.applied.index and level >= SEVENTH_RULES:
-                with suppress(StorageError):  # a full disk does without it
+                with suppress(StorageError):  # on a full disk the log works without the file
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return
 
@@ -254,12 +261,11 @@ class Server:
         self.loop.stop()
 
     def _end_writes(self) -> None:
-        """Wait until no log write is in flight."""
         for writer in self._log_writers:
             writer.run(lambda: None)
 
     def _prepare_rebuild(self, fault: Exception) -> None:
-        """Store what the next start needs, so that a crash cannot lose it."""
+        """Record the fault on disk, so that the next start repairs it even after a crash."""
         self._end_writes()
         if isinstance(fault, OvertakenError):
             self.warn(f"{fault}; it begins anew with a later one")
@@ -268,7 +274,6 @@ class Server:
             self._storage.distrust_tree(str(fault))
 
     def _stop(self) -> None:
-        """Close everything but the storage."""
         writers = (*self._log_writers, self._tree_writer)
         self._poller.close_sockets(kept=writers)
         self.backups.end()
@@ -349,7 +354,7 @@ async def _serve(
 
 
 def _open_folder(config: Config, *, suspects: bool) -> Storage:
-    """Raises StartError for an unsuitable folder, and StopError for a damaged one."""
+    """Open the storage; raises StartError for an unsuitable folder, StopError for a damaged one."""
     others = config.has_other_voters
     try:
         if config.is_alone:
@@ -393,7 +398,6 @@ def _server(config: Config, storage: Storage, service_manager: ServiceManager) -
 
 
 def _first(group: BaseExceptionGroup[E]) -> E:
-    """Return the first exception in nested groups."""
     first = group.exceptions[0]
     return _first(first) if isinstance(first, BaseExceptionGroup) else first
 
@@ -454,7 +458,7 @@ def _recovered_from(storage: Storage) -> RecoveredState:
 
 
 def _genesis(config: Config) -> Settings:
-    """The replicated settings with which this replica would found an ensemble."""
+    """Return the replicated settings that this replica proposes if it starts a new ensemble."""
     return Settings(
         format_level=FORMAT_LEVEL,
         password_key=secrets.token_bytes(32),

@@ -81,7 +81,6 @@ def lines_of(stream: BinaryIO) -> Iterator[str]:
 
 
 def _misleads(char: str) -> bool:
-    """Whether a character is invisible, or only looks like a space or a quote."""
     return char not in " \t" and unicodedata.category(char) in ("Zs", "Cf", "Pi", "Pf")
 
 

@@ -1,7 +1,8 @@
-"""What every Unix has and Windows lacks. Code outside the server must check `IS_HERE` first.
+"""The system calls and constants that every Unix has and Windows lacks.
 
-Linux-only names do not belong here; their users check with `hasattr`. Compiled modules name such
-functions directly, and tell mypy to ignore that Windows lacks them.
+Code outside the server must check `IS_HERE`, which means "this is Unix", before it uses them.
+Linux-only names do not belong here; their users check with `hasattr`. Modules that mypyc compiles
+bypass this module: they call `os` and the like directly, with a `type: ignore` for Windows.
 """
 
 # ruff: noqa: F401

@@ -1,11 +1,11 @@
 """Translates ZooKeeper's configuration file, so that `coord serve zoo.cfg` works.
 
 Keys without a counterpart are listed in a warning. If ignoring a key would weaken security, as with
-a demand for certificates, the file is refused. The admin address is the exception: if the file
-wants TLS there, that address stays closed.
+a demand for certificates, the file is refused. The admin address is the exception: coord serves
+only plain HTTP there, so if the file wants TLS, that address stays closed.
 
-A zoo.cfg need not give the other servers' client addresses. coord then publishes none, like
-ZooKeeper. It does not guess, because the members must be the same in every file.
+A zoo.cfg need not give the other servers' client addresses. /zookeeper/config then lists none, as
+in ZooKeeper. coord does not guess them, because all replicas must derive the same list of members.
 """
 
 import os
@@ -42,7 +42,7 @@ _WORDS: Final = sorted(word.decode() for word in COMMANDS)
 _ROLES: Final = {"participant": "voter", "observer": "observer"}
 _OFF: Final = ("", "0", "false", "no")
 ANYWHERE: Final = "[::]"
-"""This and the two ports below are ZooKeeper's defaults."""
+"""All interfaces. This address and the two ports below are ZooKeeper's defaults."""
 ADMIN_PORT: Final = "8080"
 METRICS_PORT: Final = "7000"
 
@@ -68,12 +68,14 @@ class ZooCfg:
     def __init__(self, text: str, flags: str = "") -> None:
         """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
 
-        `flags` comes from `java_flags`. As in ZooKeeper, the last flag wins, and the file over it.
+        `flags` comes from `java_flags`. As in ZooKeeper, a later flag overrides an earlier one, and
+        the file overrides all flags.
         """
         self.unused = dict(_DIGEST_FLAG.findall(os.path.expandvars(flags)))
         self.unused.update(_properties(text))
         self.faults: list[str] = []
-        if "$" in self.unused.get(_DIGEST_ALG, ""):  # a script's own variable
+        # a shell variable that is not in our environment
+        if "$" in self.unused.get(_DIGEST_ALG, ""):
             unknown = f"{_DIGEST_ALG}={self._take(_DIGEST_ALG)}"
             self.unused[f"{unknown} (write its value into this file)"] = ""
         if "dynamicConfigFile" in self.unused:
@@ -87,7 +89,7 @@ class ZooCfg:
         places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
         self.settings |= {key: place for key, place in places.items() if place}
         self.admin_closed_by = admin_tls if admin or metrics else []
-        """The keys that keep the file's admin address closed."""
+        """The keys that demand TLS for the admin address, which therefore stays closed."""
 
     def _refuse_weaker_security(self) -> None:
         switched_on = (key for key, value in self.unused.items() if value.lower() not in _OFF)
@@ -131,7 +133,7 @@ class ZooCfg:
             "ttl": self._is_true("extendedTypesEnabled"),
             "super_digest": self._take("DigestAuthenticationProvider.superDigest"),
             "digest_algorithm": self._take(_DIGEST_ALG),
-            # Not a ZooKeeper key: it restores access after a forgotten password.
+            # Not a ZooKeeper key. An operator adds it to regain access after a lost password.
             "super_users": self._take("super_users").split(),
         }
         replicas = [self._replica(number, text) for number, text in members["server"].items()]
@@ -158,13 +160,12 @@ class ZooCfg:
             return 0
 
     def _words(self) -> list[str]:
-        """Return the allowed words. As in ZooKeeper, `srvr` is always one, for `zkServer.sh`."""
+        """Return the allowed four-letter words. `srvr` always is, as `zkServer.sh` needs it."""
         named = {word.strip() for word in self.unused.pop("4lw.commands.whitelist", "*").split(",")}
         named.add("srvr")
         return [word for word in ("*", *_WORDS) if word in named]
 
     def _request_bytes_max(self) -> int:
-        """Clamp jute.maxbuffer to the range that coord supports."""
         named = self._number("jute.maxbuffer", str(FRAME_BYTES_MAX))
         return min(max(named, FRAME_BYTES_MAX), REQUEST_BYTES_MAX)
 
@@ -180,7 +181,6 @@ class ZooCfg:
         return ("upgrade" if is_upgrading else "keep") if is_on else "off"
 
     def _numbered(self, kind: str) -> dict[int, str]:
-        """Return the values of `kind.1`, `kind.2`, …; groups and weights must be numbers."""
         found = {}
         for key in [key for key in self.unused if re.fullmatch(rf"{kind}\.\d+", key)]:
             value = self._take(key)
@@ -191,7 +191,7 @@ class ZooCfg:
         return found
 
     def _refuse_numbers(self, servers: dict[int, str]) -> None:
-        """Refuse ids outside coord's range. The others would not find a renumbered server."""
+        """Refuse ids outside coord's range. Changing one here would contradict the other files."""
         for number in servers:
             if not 1 <= number <= REPLICA_MAX:
                 self.faults.append(
@@ -200,7 +200,6 @@ class ZooCfg:
                 )
 
     def _own_id(self, data_dir: str, servers: dict[int, str]) -> int:
-        """Return the id in the file myid. A single server needs no such file."""
         file = located(data_dir or ".") / "myid"
         if file.is_file():
             written = read_text(file).strip()
@@ -254,7 +253,7 @@ class ZooCfg:
         is_on = self._take("admin.enableServer").lower()
         admin_host, admin_port = self._take("admin.serverAddress"), self._take("admin.serverPort")
         if not (is_on or admin_host or admin_port or wants_tls):
-            return metrics, ""  # Prometheus keeps its target
+            return metrics, ""  # the admin address serves /metrics too, on the port that is scraped
         if is_on == "false" or not (is_on or admin_host or admin_port):
             return "", metrics
         admin_port = admin_port or ADMIN_PORT
@@ -262,7 +261,6 @@ class ZooCfg:
         return admin, "" if port == admin_port else metrics
 
     def _metrics_place(self) -> tuple[str, str]:
-        """Return the host and port for metrics without TLS; the port is "" if there are none."""
         is_prometheus = "Prometheus" in self.unused.get("metricsProvider.className", "")
         if is_prometheus:
             self._take("metricsProvider.className")
@@ -285,7 +283,6 @@ def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int])
 
 
 def _properties(text: str) -> Iterator[tuple[str, str]]:
-    """Parse Java properties, with continued lines and backslash escapes."""
     for line in _whole_lines(text):
         found = _PROPERTY.fullmatch(line.strip())
         if found is not None:
@@ -294,7 +291,6 @@ def _properties(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _whole_lines(text: str) -> Iterator[str]:
-    """Yield logical lines. A final backslash continues a line, unless it is a comment."""
     begun = ""
     for line in f"{text}\n".split("\n"):
         if begun or not line.lstrip().startswith(("#", "!")):
