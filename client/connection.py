@@ -190,8 +190,8 @@ class Pending:
         """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
         reply = self.reply
         if reply.error:
-            # In a variable the error would form a cycle with this frame, which would keep a watch
-            # alive after the program has dropped it.
+            # In a variable the error would form a cycle with this frame, and keep the callers'
+            # objects alive. A watch that the program has dropped must be freed at once.
             raise self._error_of(reply, own)
         if decode is not None:
             return decode(reply.body)
@@ -249,7 +249,7 @@ _REFUSALS = (SessionExpired.code, SessionMoved.code)
 DECIDED = frozenset(
     {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
 )
-"""The results of ORDERED requests that only the leader can give. Other errors are no proof."""
+"""Results that show that an ORDERED request went through the leader. Other errors are no proof."""
 
 FAILURES = (
     OSError,
@@ -367,9 +367,8 @@ class SessionConnection:
         """End the connection, and fail all its requests."""
         if self.lost is None:
             self.lost = reason
-        # Trio may keep this call's frame, so a request in a variable here would leak.
         self._scope.cancel()
-        self._settle_all()
+        self._settle_all()  # not inline: Trio may keep the frame that cancels, and its variables
 
     def _settle_all(self) -> None:
         sent = len(self._pending) - self._unsent

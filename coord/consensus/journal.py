@@ -9,7 +9,7 @@ writes are durable.
 J1. Entries are consecutive, and each has a checksum, its *chain*, that covers all earlier ones.
 J2. `promised` only rises. To *adopt* that epoch is to replace the log by its leader's log, the
     *history*, and to make the epoch `current_epoch`. A replica adopts no other epoch.
-J3. A committed entry is never dropped: truncations and snapshots stay above the commit index.
+J3. No committed entry is undone: truncations and received snapshots lie above the commit index.
 J4. The history and `current_epoch` change in one Persist (`adopt`). Until the promised epoch is
     adopted, only committed entries enter the log (`fill`).
 J5. An entry stays in memory until it is durable.

@@ -8,8 +8,8 @@ Rules
 1. A frame names the LMDB transaction that it follows, and has a sequence number from 0. The frame
    is valid until the next transaction, which takes over its entries.
 2. A frame starts on a new page. It is in flight until it and all frames before it are flushed. Each
-   frame records how many were in flight when it was written, so a start knows that all earlier
-   frames were flushed.
+   frame records how many were in flight when it was written, so a start knows that the frames
+   before those were flushed: if one of them is unreadable, it is damaged and not merely torn.
 3. Frames and a transaction are never in flight together, and the file is reused only after the
    transaction's flush. So an intact first frame shows that its transaction was flushed.
 4. Each frame carries a secret that is drawn at each start, so a client's data cannot pass for a
@@ -221,7 +221,8 @@ class WriteAhead:
 
     def flush(self) -> None:
         """Flush the oldest frame that no other call has taken; blocks on the disk."""
-        # Take the descriptor before the frame: it may hold the error of an earlier frame.
+        # Take the descriptor first. Else another thread could use it in between, and be the only
+        # one that is told of this frame's error.
         descriptor = self._descriptors.pop()
         frame = self._unflushed.popleft()
         try:
