@@ -1,8 +1,9 @@
 """The commands' long-lived objects do the same the second time, and keep nothing of the first."""
 
 import io
+import json
 import signal
-from contextlib import closing
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -16,7 +17,8 @@ from coord.cli import backup_file, member
 from coord.cli.guardian import Guardian
 from coord.cli.hold import Holding
 from coord.cli.reconfiguration import ReconfigError
-from coord.cli.shell import output, prompt
+from coord.cli.running import UNAVAILABLE
+from coord.cli.shell import output, prompt, running
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.table import COMMANDS
 from coord.cli.stderr import StandardError
@@ -24,7 +26,7 @@ from coord.cli.watch import Watching
 from coord.client import testing
 from coord.wire.address import Address
 from coord.wire.errors import BadArguments
-from tests.cli.test_shell import fake, outcome, shell
+from tests.cli.test_shell import HOSTS, fake, outcome, shell
 from tests.episodes import twice_async
 
 __all__ = ["fake", "shell"]
@@ -183,17 +185,97 @@ async def test_each_progress_bar_is_erased_at_its_end(capfd, autojump_clock):
     assert (before, drawn[:12], after) == ("", "deleting 1/2", "")
 
 
-async def test_a_prompt_ends_at_quit(nursery):
-    """In real time: a clock that jumps would not wait for the prompt's thread."""
-    shell = Shell(nursery, COMMANDS, "one:1", output.Output(as_json=False, colours=False))
-    with create_app_session(DummyInput(), DummyOutput()):
-        asking = prompt.Prompt(shell, None)
-        asking._ask_and_carry_out = lambda: shell.run_line("quit")
-        await asking.run()
-    assert shell.output.aside is None
-
-
 async def test_a_subtree_with_several_acls_gets_each_new_one_once(shell, capfd):
     lines = ("create /t", "create /t/a", "create /t/b x world:anyone:ra", "create /t/c")
     await outcome(shell, capfd, *lines)
     assert await outcome(shell, capfd, "setAcl -R -v 0 /t world:anyone:cdra") == []
+
+
+@pytest.mark.parametrize("line", ["connect", "close"])
+async def test_a_watch_ends_with_its_session(shell, capfd, line):
+    await outcome(shell, capfd, "addWatch /a")
+    await shell.run_line(line)
+    assert not shell.watches.remove("/a", ["persistent", "recursive"])
+
+
+@pytest.mark.parametrize("between", [(), ("removewatches /a",)])
+@pytest.mark.parametrize("old", ["PERSISTENT", "PERSISTENT_RECURSIVE"])
+@pytest.mark.parametrize("new", ["PERSISTENT", "PERSISTENT_RECURSIVE"])
+async def test_a_persistent_watch_replaces_the_one_before(shell, capfd, old, between, new):
+    await outcome(shell, capfd, "create -p /a/b", f"addWatch -m {old} /a")
+    assert await outcome(shell, capfd, *between, f"addWatch -m {new} /a") == []
+    said = await outcome(shell, capfd, "set /a x", "set /a/b x")
+    assert [line.split()[2] for line in said] == (["/a"] if new == "PERSISTENT" else ["/a", "/a/b"])
+
+
+async def test_a_script_that_leaves_a_watch_ends(shell, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"addWatch /a\n")))
+    assert await running._run(HOSTS, shell.output, None, ()) == 0
+
+
+@pytest.fixture
+def asking(nursery):
+    """A prompt without a terminal. Use it in real time: a jumping clock skips its threads."""
+    shell = Shell(nursery, COMMANDS, "one:1", output.Output(as_json=False, colours=False))
+    with create_app_session(DummyInput(), DummyOutput()):
+        yield prompt.Prompt(shell, None)
+
+
+async def test_a_prompt_ends_at_the_end_of_its_input(asking):
+    def ended(*_arguments, **_options):
+        raise EOFError
+
+    asking._session.prompt = ended
+    await asking.run()
+    assert asking._shell.output.aside is None
+
+
+@pytest.mark.parametrize(("number", "ends"), [(signal.SIGINT, False), (signal.SIGTERM, True)])
+async def test_a_signal_cancels_the_command_and_only_ctrl_c_spares_the_shell(
+    asking, monkeypatch, number, ends
+):
+    async def arriving():
+        yield number
+
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving()))
+    await asking._take_signals()
+    assert (asking._command.cancel_called, asking._shell.has_quit) == (True, ends)
+
+
+async def test_a_command_whose_servers_do_not_answer_ends(monkeypatch, capsys, autojump_clock):
+    def connected(_config):
+        raise trio.TooSlowError
+
+    monkeypatch.setattr("coord.cli.running.connected", connected)
+    with trio.fail_after(60):
+        assert await Watching(**RUNNING, as_json=False, once=False, fail=False).run() == UNAVAILABLE
+    assert "no server of one:1 answers" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("number", "is_hangup", "status"),
+    [(signal.SIGHUP, True, 129), (signal.SIGHUP, False, 0), (signal.SIGTERM, False, 143)],
+)
+async def test_each_signal_but_a_reload_ends_a_command(monkeypatch, number, is_hangup, status):
+    async def arriving():
+        yield number
+
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving()))
+    watching = Watching(**RUNNING, as_json=False, once=False, fail=False)
+    watching._hangups, everything = SimpleNamespace(take=lambda: is_hangup), trio.CancelScope()
+    await watching._take_signals(everything, task_status=trio.TASK_STATUS_IGNORED)
+    assert (watching._status, everything.cancel_called) == (status, status != 0)
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("delete /a", {"deleted": "/a"}),
+        ("setAcl -R /a world:anyone:r", {"paths": ["/a"]}),
+        ("delquota /a", {"path": "/a"}),
+    ],
+)
+async def test_a_silent_command_has_a_result_as_json(shell, capfd, line, shown):
+    await outcome(shell, capfd, "create /a", "setquota -n 3 /a")
+    shell.output.as_json = True
+    assert [*map(json.loads, await outcome(shell, capfd, line))] == [shown]

@@ -6,9 +6,9 @@ from typing import Final, Literal
 import trio
 
 from coord.cli.shell.output import Output
-from coord.client import Client, Resynced, Znode, ZooKeeperError
+from coord.client import Client, Event, Resynced, Znode, ZooKeeperError
 from coord.client.errors import ClientClosed
-from coord.client.watches import ChildrenWatch, Watch
+from coord.client.watches import ChildrenWatch, Iteration, Watch
 
 Kind = Literal["data", "children", "persistent", "recursive"]
 
@@ -24,6 +24,8 @@ class Watches:
         self._nursery = nursery
         self._output = output
         self._scopes: dict[tuple[str, Kind], trio.CancelScope] = {}
+        self._streams: dict[tuple[str, Kind], Iteration[Event | Resynced]] = {}
+        """The events of each persistent watch."""
         self._waiters = trio.lowlevel.ParkingLot()
         """The tasks in `wait_until_none`, which wake after each removal."""
 
@@ -53,6 +55,7 @@ class Watches:
         self.remove(path, ("persistent", "recursive"))
         events = zk.events(path, recursive=recursive)
         await anext(events)  # from here on nothing is missed
+        self._streams[path, kind] = events
 
         async def follow() -> None:
             async for event in events:
@@ -68,6 +71,9 @@ class Watches:
         found = [self._scopes.pop((path, kind)) for kind in kinds if (path, kind) in self._scopes]
         for scope in found:
             scope.cancel()
+        for kind in kinds:  # now, not when its task ends: an open stream blocks the other mode
+            if events := self._streams.pop((path, kind), None):
+                events.stop()
         self._waiters.unpark_all()
         return bool(found)
 
