@@ -18,6 +18,7 @@ CASES = {
             *('- "a.b": 1', '+ "a.b": 1.0', "+ new: [true]"),
         ],
     ),
+    "a list becomes a text": (b'{"a": [1]}', b'{"a": "1"}', ["- a: [1]", '+ a: "1"']),
     "a number is no text": (b'{"a": 1}', b'{"a": "1"}', ["- a: 1", '+ a: "1"']),
     "an inserted item": (b'["a", "b"]', b'["x", "a", "b"]', ['+ [0]: "x"']),
     "a changed item": (b'[0, {"a": 1}]', b'[0, {"a": 2}]', ["- [1].a: 1", "+ [1].a: 2"]),

@@ -155,3 +155,13 @@ for cls, make_twin in twins.items():
 def test_no_class_of_coord_needs_the_decorator_of_attrs():
     done = run(sys.executable, "-c", EACH_CLASS)
     assert done.returncode == 0, done.stderr
+
+
+def test_a_class_is_incomplete_only_until_its_first_use():
+    @frozen.frozen
+    class Unused:
+        number: int
+
+    assert Unused in frozen.incomplete()
+    Unused(1)
+    assert Unused not in frozen.incomplete()

@@ -129,3 +129,17 @@ def test_a_replica_forgets_a_connection_that_it_has_closed():
     assert [*ensemble.running[1].connections.values()] == [client]
     ConnectionEnd.close(client)
     assert not ensemble.running[1].connections
+
+
+def test_a_link_that_its_replica_has_closed_delivers_no_queued_frame():
+    received, queued = [], []
+    replica = SimpleNamespace(received=lambda _link, frame: received.append(frame))
+    process = SimpleNamespace(replica=replica, input=lambda *call: queued.append(call))
+    end = PipedLinkEnd(None, process, 2)
+    end.link = None
+    end.arrived([b"late"])
+    end.ended()
+    end.close()
+    receive, frames = queued[0]
+    receive(frames)
+    assert not received

@@ -232,3 +232,8 @@ def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_conti
 def test_what_is_no_number_is_named(read, line, own, fault):
     with pytest.raises(ConfigError, match=fault):
         read(CLASSIC + line, own)
+
+
+def test_further_addresses_of_a_server_are_named_as_ignored(read, caplog):
+    read(CLASSIC)
+    assert "server.2 after the first address" in caplog.text

@@ -267,6 +267,7 @@ def test_whatever_was_done_all_agree_once_all_are_back(quorums, seed):
     written = [entry.payload.decode() for entry in run.recording.committed if entry.kind == 1]
     assert run.answered
     assert run.answered <= set(written)
+    assert not any(replica._forwarded for replica in run.running.values())
 
 
 def test_a_story_that_never_ends_is_an_error_of_the_request_alone(monkeypatch):
@@ -274,3 +275,11 @@ def test_a_story_that_never_ends_is_an_error_of_the_request_alone(monkeypatch):
     with pytest.raises(NotShownError, match="has not come to its end") as raised:
         ended(simulator().answer({"story": "lost-leader"}))
     assert raised.value.status == 500
+
+
+def test_a_message_that_has_arrived_is_not_lost_with_its_receiver():
+    run = SimulatedVoters(3, "majority", random.Random(0).randint)
+    list(run.boot())
+    for _ in range(400):
+        list(run.advance())
+    assert all(flight.comes_ms >= run.now_ms for flight in run._flying)

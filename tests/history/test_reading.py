@@ -321,9 +321,9 @@ def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):
 
 def test_each_pass_over_the_log_begins_without_a_skipped_write():
     scope = ReplayScope(b"/a", is_recursive=False)
-    assert scope.skips(b"/b/c")
+    assert all(map(scope.skips, (b"/b/c", b"/d/e")))
     scope.cover([(OpCode.DELETE, (b"/b", -1))])
     assert scope.is_stale
     scope.rewind()
-    scope.cover([(OpCode.DELETE, (b"/b/c", -1))])
+    scope.cover([(OpCode.DELETE, (b"/d", -1))])
     assert not scope.is_stale

@@ -113,6 +113,8 @@ async def test_a_znode_whose_parent_the_target_lacks_is_copied_later(sides):
     for _ in range(2):  # the first transfer places the parent last
         await sides.copy.catch_up()
     assert (await sides.target.get_children("/a"), sides.copy.behind) == (["b"], 0)
+    source, target = [await side.exists("/a") for side in (sides.source, sides.target)]
+    assert (target.cversion, target.pzxid) == (source.cversion, source.pzxid)
 
 
 async def test_ephemeral_znodes_that_were_adopted_are_taken_back(sides):
@@ -122,6 +124,8 @@ async def test_ephemeral_znodes_that_were_adopted_are_taken_back(sides):
     assert await sides.target.get_children("/a") == ["e"]
     await sides.copy.disown()
     assert (await sides.target.get_children("/a"), [*sides.copy._kept]) == ([], ["/", "/a"])
+    source, target = [await side.exists("/a") for side in (sides.source, sides.target)]
+    assert (target.cversion, target.pzxid) == (source.cversion, source.pzxid)
 
 
 async def test_a_switch_is_refused_while_a_znode_cannot_be_read(sides):
@@ -163,3 +167,20 @@ async def test_a_switch_that_fails_late_leaves_no_ephemeral_znode_and_no_quota(s
         await sides.switch.carry_out()
     assert await sides.target.get_children("/a") == []
     assert await sides.target.get_children("/zookeeper/quota") == []
+
+
+async def test_a_znode_that_was_too_long_is_no_fault_once_it_is_copied(sides):
+    sides.copy._unsent["/a"] = "it is too long"
+    await sides.source.set("/a", b"short")
+    await sides.copy.catch_up()
+    assert sides.copy.fault == ""
+
+
+async def test_a_znode_that_the_target_refuses_counts_as_not_copied(sides):
+    await sides.source.create("/a/b")
+    await sides.copy.catch_up()
+    await sides.target.delete("/a", recursive=True)
+    await sides.source.create("/a/b/c")
+    await sides.copy.catch_up()
+    assert sides.copy.behind
+    assert "/a/b/c" not in sides.copy._kept

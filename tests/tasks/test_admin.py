@@ -7,7 +7,7 @@ from email.utils import parsedate_to_datetime
 import attrs
 import pytest
 import trio
-from trio.testing import memory_stream_pair
+from trio.testing import assert_checkpoints, memory_stream_pair, wait_all_tasks_blocked
 
 from coord.status.admin_pages import AdminRequest, Page
 from coord.tasks.admin import (
@@ -175,3 +175,25 @@ async def test_a_connection_that_has_ended_frees_its_place():
     admin = Admin([], answer)
     await admin._converse(served)
     assert not admin._open
+
+
+async def test_silent_connections_stay_within_the_limit_even_if_they_come_at_once(nursery):
+    admin, clients = Admin([], answer), []
+    for burst in (CONNECTIONS_MAX, 3):
+        for _ in range(burst):
+            client, served = memory_stream_pair()
+            clients.append(client)
+            nursery.start_soon(admin._converse, served)
+        await wait_all_tasks_blocked()
+    closed = 0
+    for client in clients:
+        try:
+            await client.send_all(b"G")
+        except trio.BrokenResourceError:
+            closed += 1
+    assert closed == 3
+
+
+async def test_other_tasks_run_between_the_steps_of_a_page():
+    with assert_checkpoints():
+        await in_turns(in_steps())

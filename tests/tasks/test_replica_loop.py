@@ -133,6 +133,7 @@ def test_a_slow_write_in_the_loop_counts_in_full_for_the_log_and_for_the_round(s
     slow.write(1)
     measured = slow.replica.measurements
     assert measured.log_syncs.sum_ms == measured.rounds.durations().sum_ms == 7000
+    assert slow.loop._disk_waits._write_ms > 0
 
 
 async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(slow):

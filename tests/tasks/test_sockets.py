@@ -308,3 +308,10 @@ async def test_of_two_attempts_that_succeed_one_is_closed(monkeypatch, autojump_
 )
 def test_a_caller_is_written_as_acls_name_it(host, text):
     assert sockets.caller_text((host, 9, 0, 0)) == text
+
+
+def test_a_closed_listener_leaves_the_poller(stack, port):
+    (sock,) = listening(stack, Address("127.0.0.1", port))
+    poller = stack.enter_context(closing(Poller()))
+    Listener(poller, sock, pytest.fail, pytest.fail).close()
+    assert not poller._handlers
