@@ -1,5 +1,6 @@
 """Backups of a tree that is served: who may take one, and whose turn it is."""
 
+import sys
 from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
@@ -505,3 +506,12 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
             await follower._back_up()
             assert await take_runs() == ["upload"]
             nursery.cancel_scope.cancel()
+
+
+async def test_the_log_is_kept_only_while_a_backup_runs(replica):
+    checkpointer = ManualCheckpointer(replica)
+    backups = LiveBackups(checkpointer)
+    backups.look()
+    checkpointer.backup = lambda *_: "begun"
+    backups._begun(None, 5, is_super=True)
+    assert checkpointer.needed == (5, sys.maxsize)

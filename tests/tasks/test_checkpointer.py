@@ -286,3 +286,19 @@ def test_a_closed_writer_leaves_the_poller():
     with closing(Poller()) as poller:
         Writer(poller, "writer").close()
         assert not poller._handlers
+
+
+def test_the_result_of_a_job_is_delivered_in_the_loop():
+    with closing(Poller()) as poller, closing(Writer(poller, "writer")) as writer:
+        results = []
+        writer.submit(lambda: 7, results.append)
+        poller.serve(poller.wait(30))
+        assert results == [7]
+
+
+def test_a_large_memtable_causes_a_checkpoint_even_after_small_entries(held):
+    apply(held, 1)
+    held.log_is_durable(1)
+    assert not advance(held)
+    fill(held._storage.tree, 9, value=bytes(CHECKPOINT_BYTES // 8))
+    assert advance(held)

@@ -224,3 +224,8 @@ def test_a_common_name_does_not_stand_for_a_host(pair, authority, good):
 def test_no_listener_issues_session_tickets(good):
     """A resumed session would skip the check of the certificate."""
     assert (good.peer_listener.num_tickets, good.client_listener.num_tickets) == (0, 0)
+
+
+async def test_a_handshake_beyond_the_limit_is_refused(pair, good, autojump_clock):
+    with pytest.raises(HandshakeError, match="too many"):
+        await Handshakes(under_way_max=0).accept(pair[1], good.client_listener)
