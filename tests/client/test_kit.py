@@ -139,6 +139,13 @@ async def test_a_request_on_a_connection_that_has_broken_uses_up_no_mishap(serve
         assert dropped.is_set()
 
 
+async def test_a_request_right_behind_a_dropped_one_uses_up_no_mishap(servers):
+    async with servers.connect() as zk:
+        dropped = [servers.drop_next_request(zk) for _ in range(2)]
+        zk._calls.loop.stream.up.send(2 * encode_frame(struct.pack(">ii", 9, OpCode.EXISTS)))
+        assert [each.is_set() for each in dropped] == [True, False]
+
+
 async def test_a_request_whose_reply_is_dropped_is_carried_out_and_none_that_is_dropped(servers):
     async with servers.connect() as zk, servers.connect() as other:
         dropped = servers.drop_next_reply(zk)

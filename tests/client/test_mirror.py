@@ -200,3 +200,15 @@ def test_the_children_of_a_root_that_was_made_anew_are_found():
     world.put("/r", "/r/a")
     world.settle()
     assert list(world.mirror.tree()) == ["/", "/a"]
+
+
+def test_a_znode_that_came_and_went_is_not_read():
+    world = MirroredServer(0)
+    world.put("/r")
+    world.settle()
+    world.put("/r/a")
+    world.tree.delete("/r/a")
+    world.remember()
+    while world.wire:
+        world.receive()
+    assert world.read_while_these_change() == {""}

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import threading
 from contextvars import Context
 from datetime import timedelta
 from logging.handlers import BufferingHandler
@@ -17,14 +18,17 @@ from coord.client.askers import PARENTS, PARENTS_MAX, note_parent
 from coord.client.calls import OPEN_ACL, ms_of_ttl
 from coord.client.client import running
 from coord.client.connection import XID_MAX, Pending, SessionConnection, log_in
+from coord.client.ending import ProcessClients
 from coord.client.errors import refusal
 from coord.client.logs import LibraryLog
 from coord.client.parallel import for_each
+from coord.client.recipes.lines import Lines
 from coord.client.servers import ATTEMPT_SECONDS, ServerList, await_names
 from coord.client.session import Proofs, Watchdog
 from coord.client.shared import _Lasting
 from coord.client.standstill import Lookout
 from coord.client.watch_registry import EventQueue, WatchRegistry, WatchSet
+from coord.client.watches import Iteration
 from coord.client.znodes import new_marker, writing
 from coord.wire.connection import Reply
 from coord.wire.digest_md5 import REALM
@@ -227,7 +231,81 @@ async def test_no_body_begins_while_its_client_is_closing(fake, other):
         await until_quiet()
 
 
+@pytest.mark.parametrize("step", ["_end_bodies", "_close_if_free"])
+async def test_no_body_begins_once_the_process_is_ending(zk, step):
+    process = ProcessClients()
+    process.ended_by = threading.current_thread()
+    async with zk.lock("/x"):  # the ending thread keeps this hold, so the session stays
+        await getattr(process, step)(zk._calls.loop, process.ended_by)
+        with pytest.raises(client.ClientClosed):
+            async with zk.lock("/y"):
+                pass
+
+
+async def test_a_member_is_not_seen_before_its_first_check_has_passed(fake, zk):
+    async def check():
+        await trio.sleep(0.5)
+        return True
+
+    async with zk.member("/group", name="me", check=check):
+        await until_quiet()
+        assert "/group/me" not in fake.tree
+        await trio.sleep(0.6)
+        assert "/group/me" in fake.tree
+
+
+async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it():
+    async def pass_through():
+        (await lines.take("/x", alone=False, wait=False)).leave()
+
+    lines = Lines()
+    staying = await lines.take("/x", alone=False, wait=False)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pass_through)
+    assert list(lines._lines["/x"].by_asker.values()) == [[staying]]
+
+
+@pytest.mark.parametrize("is_idle", [True, False])
+def test_trio_counts_as_blocked_only_while_it_runs_a_task(monkeypatch, is_idle):
+    monkeypatch.setattr("coord.client.standstill.monotonic", lambda: 0)
+    monkeypatch.setattr("coord.client.standstill.line_of", lambda thread: "line 7")
+    lookout, is_over = Lookout(), iter([False, False, True])
+    lookout._is_needed = True
+    lookout._over = SimpleNamespace(wait=lambda seconds: next(is_over))
+    lookout.before_io_wait(0)
+    lookout.after_io_wait(0)
+    if is_idle:
+        lookout.before_io_wait(60)
+    lookout._look()
+    assert (lookout.explain("lost") == "lost") is is_idle
+
+
 # Watches.
+
+
+async def test_a_watch_gives_up_what_it_has_registered_while_it_was_being_closed(zk):
+    class RegisteringLate(Iteration):
+        async def _next(self):
+            self.stop()
+            registered.append("/a")
+            await trio.lowlevel.checkpoint()
+
+        def _leave(self):
+            registered.clear()
+
+    registered = []
+    assert ([each async for each in RegisteringLate(zk._calls, "/a")], registered) == ([], [])
+
+
+def test_a_watch_that_went_with_that_of_a_listener_is_not_removed_again():
+    registry, listener = WatchRegistry(), EventQueue("/a", recursive=False)
+    waiter = registry.wait_for("/a", WatcherType.DATA)
+    assert registry.arms("/a", WatcherType.DATA)
+    registry.listen(listener)
+    listener.asked = True
+    registry.leave(listener)
+    registry.leave(waiter)
+    assert list(registry.sweep()) == [("/a", WatcherType.ANY)]
 
 
 async def test_a_watch_keeps_nothing_for_each_state(zk):
@@ -681,6 +759,8 @@ async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(nursery)
         while len(received) < len(large + b"small"):
             received += await theirs.recv(len(large))
         assert received.index(b"small") == len(large)
+        await until_quiet()
+        assert connection._write_now(b"next") == b""  # nothing is before it any longer
         nursery.cancel_scope.cancel()
 
 

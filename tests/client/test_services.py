@@ -88,10 +88,13 @@ async def test_the_last_servers_are_kept_while_the_dns_fails(names, monkeypatch)
     async def refuse(*arguments, **options):
         raise OSError("no route")
 
-    found = await SrvRecords(NAME).look_up()
+    found, resolve = await SrvRecords(NAME).look_up(), dns.asyncresolver.Resolver.resolve
     monkeypatch.setattr(dns.asyncresolver.Resolver, "resolve", refuse)
     records = SrvRecords(NAME)
     assert (await records.look_up(), records.why) == (found, f"{NAME}: no route")
+    monkeypatch.setattr(dns.asyncresolver.Resolver, "resolve", resolve)
+    await records.look_up()
+    assert records.why == ""
 
 
 def test_status_asks_the_servers_of_a_service(names):

@@ -196,3 +196,11 @@ async def test_another_format_and_further_types_have_functions_of_their_own(fake
     fake.tree.put(PATH, b"{")
     async with zk.config(PATH, Job, codec=backwards) as states:
         assert (await anext(states)).problems[0].startswith("not backwards JSON")
+
+
+def test_a_converter_stays_strict_when_it_gets_another_hook():
+    converter = client.strict_converter()
+    assert converter.structure(["a"], list[str]) == ["a"]
+    converter.register_structure_hook(complex, lambda text, _: complex(text))
+    with pytest.raises(ValueError, match="is needed, not"):
+        converter.structure("ab", list[str])

@@ -17,7 +17,7 @@ from outcome import Value
 from coord import client
 from coord.client import asyncio_tasks, blocking, ending, shared, testing, threads
 from coord.client.askers import ThreadAsker
-from coord.client.bridge import ReadErrand, Visit
+from coord.client.bridge import Block, Body, ReadErrand, Visit
 from coord.client.shared import Sharing
 from coord.wire.numbers import OpCode
 
@@ -132,6 +132,25 @@ def test_a_callback_for_a_closed_loop_is_refused(zk):
     body = asyncio_tasks.TaskBody(zk._thread).body
     asyncio.run(main()).put(Visit(pytest.fail, body))
     assert body.has_ended
+
+
+def test_a_task_whose_loop_was_closed_amid_a_block_is_forgotten(zk):
+    async def enter():
+        (inside := asyncio_tasks.TaskBody(zk._thread)).begin(None)
+        return inside, asyncio.current_task()
+
+    inside, task = asyncio.run(enter())
+    assert inside._is_gone()
+    assert task not in asyncio_tasks._inside
+
+
+def test_a_block_tells_once_that_it_was_entered(zk):
+    entered, ended, body = SimpleQueue(), SimpleQueue(), Body(zk._thread, list)
+    Block(body, partial(nullcontext, 7), (entered.put, ended.put), ThreadAsker(None)).life.start()
+    assert entered.get(timeout=60).unwrap() == 7
+    body.end(Value(None))
+    ended.get(timeout=60).unwrap()
+    assert entered.empty()
 
 
 def test_a_block_of_asyncio_that_is_left_twice_ends_once(servers):
