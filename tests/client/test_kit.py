@@ -299,3 +299,17 @@ async def test_a_link_that_a_replica_closes_ends_at_both_ends_and_is_dialed_agai
     here.close()
     await trio.sleep(1)
     assert [each.is_open for each in (here, there, ends[2, 1], ends[1, 2])] == [0, 0, 1, 1]
+
+
+async def test_closing_a_stream_wakes_its_reader(servers):
+    async def read():
+        with pytest.raises(trio.ClosedResourceError):
+            await stream.receive_some()
+
+    stream = await servers.open_stream("any", 1)
+    servers.pause(1)
+    with trio.fail_after(1):
+        async with trio.open_nursery() as readers:
+            readers.start_soon(read)
+            await trio.sleep(0.1)
+            await stream.aclose()

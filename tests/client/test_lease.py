@@ -101,7 +101,18 @@ async def test_it_has_ended_for_other_tasks_as_soon_as_its_body_has(timed, zk):
         assert lease.seconds_left() == 0
 
     async with trio.open_nursery() as nursery, zk.lease("/l", TERM) as lease:
+        assert zk._calls.loop.leases == {lease}  # so the end of the process finds it
         nursery.start_soon(look, lease)
+
+
+async def test_a_term_that_begins_after_its_task_has_given_up_is_ended(timed, zk):
+    timed.defer_request(OpCode.MULTI)
+    timed.down = {-1}
+    assert await is_waited_for(zk.lease("/l", TERM))
+    timed.down = set()
+    await trio.sleep(3)
+    await zk.sync()
+    assert terms(timed) == []
 
 
 async def test_a_holder_without_servers_is_cancelled_before_another_can_have_it(timed):

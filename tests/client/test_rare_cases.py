@@ -34,6 +34,7 @@ from coord.wire.connection import Reply
 from coord.wire.digest_md5 import REALM
 from coord.wire.numbers import OpCode, WatcherType
 from coord.wire.requests import SaslReply, SyncRequest
+from tests.client.fake import FakeConnection
 from tests.client.waiting import is_waited_for, leave, says_nothing, until_quiet
 
 
@@ -237,21 +238,26 @@ async def test_no_body_begins_once_the_process_is_ending(zk, step):
     process.ended_by = threading.current_thread()
     async with zk.lock("/x"):  # the ending thread keeps this hold, so the session stays
         await getattr(process, step)(zk._calls.loop, process.ended_by)
+        assert zk.state is client.State.CONNECTED
         with pytest.raises(client.ClientClosed):
             async with zk.lock("/y"):
                 pass
 
 
-async def test_a_member_is_not_seen_before_its_first_check_has_passed(fake, zk):
+async def test_a_member_is_not_seen_before_its_first_check_nor_checked_after_its_block(fake, zk):
     async def check():
+        checks.append(trio.current_time())
         await trio.sleep(0.5)
         return True
 
+    checks = []
     async with zk.member("/group", name="me", check=check):
         await until_quiet()
         assert "/group/me" not in fake.tree
         await trio.sleep(0.6)
         assert "/group/me" in fake.tree
+    await trio.sleep(60)
+    assert checks == [0]
 
 
 async def test_a_busy_line_keeps_nothing_of_the_tasks_that_have_left_it():
@@ -280,7 +286,112 @@ def test_trio_counts_as_blocked_only_while_it_runs_a_task(monkeypatch, is_idle):
     assert (lookout.explain("lost") == "lost") is is_idle
 
 
+async def test_a_turn_that_was_taken_without_waiting_keeps_the_next_out():
+    lines = Lines()
+    await lines.take("/x", alone=True, wait=False)
+    with pytest.raises(trio.WouldBlock):
+        await lines.take("/x", alone=True, wait=False)
+
+
+async def test_a_release_is_waited_for_again_after_an_outage(fake, zk):
+    async with zk.lock("/x"):
+        leave(fake, 2)
+    await trio.sleep(4)
+    async with zk.lock("/x"):
+        pass
+    assert fake.tree.names("/x") == []
+
+
+async def test_a_lock_goes_on_as_soon_as_its_session_is_no_longer_inherited(zk, nursery):
+    zk.session.is_inherited = True
+    nursery.start_soon(is_waited_for, zk.lock("/x"), 60)
+    await until_quiet()
+    zk._calls.loop.own(zk.session)
+    await until_quiet()
+    assert await zk.exists("/x") is not None
+
+
+async def test_a_client_pauses_when_its_connections_break_at_once(fake, zk):
+    for _ in range(10):
+        fake.drop_request(OpCode.EXISTS)
+    await zk.exists("/")
+    assert trio.current_time() > 0
+
+
+async def test_a_client_keeps_its_read_only_connection_while_it_searches(fake):
+    fake.alone = {1, 2, 3}
+    async with fake.connect(read_only=True) as zk:
+        connection = zk._calls.loop._connection
+        await trio.sleep(5)
+        assert zk._calls.loop._connection is connection
+
+
+async def test_requests_fail_when_the_first_connection_has_timed_out(fake):
+    leave(fake)
+    config = client.ClientConfig("one:1", connect_timeout=1)
+    async with running(config, open_stream=fake.open_stream, clock=trio.current_time) as zk:
+        for wait in (zk._calls.loop.connected, zk.sync):
+            with pytest.raises(client.Away, match="no connection within 1 s"):
+                await wait()
+
+
+async def test_a_session_that_a_server_silently_replaces_has_ended(fake, zk):
+    session, fake.greet_with_new_session = zk.session, True
+    fake.cut()
+    await zk.sync()
+    assert session.ended == "the server has expired the session"
+
+
+async def test_a_leader_that_stands_again_logs_its_loss(fake, zk, caplog):
+    async def work(term):
+        if zk.session is first:
+            fake.expire(zk.session.id)
+            await trio.sleep(20)
+
+    first = zk.session
+    await zk.run_leader("/svc", work)
+    assert caplog.text.count("leadership lost") == 1
+
+
+def test_a_missing_znode_blames_the_chroot_only_at_the_root_and_names_a_faulty_path():
+    def missing(path):
+        return refusal(client.NoNode.code, SyncRequest(f"/app{path}"), lambda full: full[4:])
+
+    assert not hasattr(missing("/a"), "__notes__")
+    assert (bool(missing("/a").reason), bool(missing("/a\x01").reason)) == (False, True)
+
+
 # Watches.
+
+
+def test_a_gap_is_queued_behind_the_events_that_were_not_taken_yet():
+    queue, change = EventQueue("/a", recursive=False), object()
+    queue.push(change)
+    queue.on_added(Reply(1, 0, 0, b""))
+    assert [queue.take(), queue.take()] == [change, None]
+
+
+async def test_an_event_without_a_zxid_is_not_repeated_after_a_gap(fake, zk, monkeypatch):
+    """ZooKeeper before 3.9 sends such events."""
+    tell = FakeConnection.tell
+    monkeypatch.setattr(FakeConnection, "tell", lambda *event: tell(*event[:-1], -1))
+    await zk.create("/a")
+    async with zk.events("/a", fill=True) as events:
+        await anext(events)
+        await zk.set("/a", b"1")
+        assert (await anext(events)).zxid == -1
+        assert await says_nothing(events)
+        assert not events._feed.changed
+        fake.cut()
+        assert await anext(events) == client.Resynced(gap=True)
+        assert await says_nothing(events)
+
+
+async def test_closed_members_give_up_their_watch(fake, zk):
+    async with zk.members("/group") as members:
+        await anext(members)
+    await trio.sleep(6)
+    assert fake.connections[0].watched() == set()
 
 
 async def test_a_watch_gives_up_what_it_has_registered_while_it_was_being_closed(zk):

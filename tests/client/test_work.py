@@ -192,6 +192,22 @@ async def test_a_claim_that_is_lost_amid_its_finish_says_that_the_entry_may_be_g
             fake.drop_reply(OpCode.MULTI, then=lambda: leave(fake))
 
 
+async def test_a_claim_that_is_still_under_way_is_not_sent_again(fake, queue):
+    await queue.put(b"1")
+    before = fake.requests[OpCode.MULTI]
+    fake.defer_request(OpCode.MULTI)
+    async with queue.claim() as claim:
+        assert (claim.attempt, fake.requests[OpCode.MULTI]) == (1, before + 1)
+
+
+async def test_not_every_put_sweeps_the_marks(fake, queue):
+    await queue.put(b"1")
+    fake.tree.put("/q/entry-0000000000", b"kazoo's")  # only a put that sweeps would notice it
+    await queue.put(b"2")
+    with pytest.raises(ValueError, match="kazoo"):
+        await queue.claim().__aenter__()
+
+
 async def test_an_entry_whose_end_cannot_be_marked_stays(fake, zk, queue):
     await queue.put(b"1")
     with pytest.raises(client.NoChildrenForEphemerals):

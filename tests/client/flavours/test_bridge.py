@@ -68,6 +68,12 @@ def test_a_read_that_is_cancelled_after_its_reply_keeps_its_outcome(zk):
     assert told.empty()
 
 
+def test_a_read_from_the_clients_thread_does_not_wait_for_itself(zk):
+    errand = ReadErrand(zk._thread, pytest.fail, id, ThreadAsker(None), answer=None, post=int)
+    with pytest.raises(RuntimeError, match="runs in the clients' thread"):
+        zk._thread.ask(errand.start)
+
+
 def test_a_read_that_cannot_be_encoded_raises_in_its_caller(zk):
     with pytest.raises(ValueError, match="surrogate"):
         zk.get("/\udc80")
@@ -276,3 +282,11 @@ def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
     sharing._opening.acquire()  # by a thread that the fork lacks
     shared._forget_all()
     assert (sharing._opened, sharing._opening.locked()) == (None, False)
+
+
+@pytest.mark.parametrize("is_daemon", [True, False])
+def test_only_a_daemon_thread_pauses_at_exit(monkeypatch, is_daemon):
+    process, caller = ending.ProcessClients(), threading.Thread(daemon=is_daemon)
+    process.ended_by = threading.Thread()
+    monkeypatch.setattr(ending, "threading", SimpleNamespace(current_thread=lambda: caller))
+    assert process.pauses_caller is is_daemon
