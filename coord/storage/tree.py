@@ -20,7 +20,7 @@ Rules
 from collections.abc import Generator, Iterator
 from math import inf
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import lmdb
 
@@ -83,10 +83,17 @@ class TreeStore(Store):
         self._read_state()
 
     @classmethod
-    def create(cls, path: Path, **options: Any) -> "TreeStore":
-        """Create an empty tree, durably, in a new folder. The options are those of `open`."""
+    def create(
+        cls,
+        path: Path,
+        *,
+        cache_bytes: int = CACHE_BYTES,
+        limits: CheckpointLimits = CHECKPOINT_LIMITS,
+        map_bytes: int = MAP_BYTES,
+    ) -> "TreeStore":
+        """Create an empty tree, durably, in a new folder."""
         path.mkdir(FOLDER_MODE)
-        tree = cls.open(path, **options)
+        tree = cls.open(path, cache_bytes=cache_bytes, limits=limits, map_bytes=map_bytes)
         tree.file.environment.sync()
         return tree
 
