@@ -21,6 +21,7 @@ from tempfile import TemporaryDirectory
 
 import attrs
 
+from benchmarks.ensemble import TICK_MS
 from benchmarks.load import LoadSession, close
 from coord.client import blocking
 from tests.ensemble.processes import PATIENCE_S, four_letter_word
@@ -141,14 +142,15 @@ def rows(
     }
     found = {name: partial(time_command, *command) for name, command in commands.items()}
     found["completion"] = partial(time_command, *COORD, **COMPLETION)
-    found["coord serve"] = partial(time_server, stopped(CoordEnsemble(folder / "again", 1)))
+    ours = CoordEnsemble(folder / "again", 1, tick_ms=TICK_MS)
+    found["coord serve"] = partial(time_server, stopped(ours))
     if with_zookeeper:
         theirs = stack.enter_context(ZooKeeperEnsemble(folder / "zookeeper", 1)).hosts
         if ZKCLI.exists():
             found["zkCli.sh get /"] = partial(
                 time_command, str(ZKCLI), "-server", theirs, "get", "/"
             )
-        again = ZooKeeperEnsemble(folder / "zookeeper-again", 1, jvm=JVM_BENCHMARK)
+        again = ZooKeeperEnsemble(folder / "zookeeper-again", 1, tick_ms=TICK_MS, jvm=JVM_BENCHMARK)
         found["ZooKeeper's server"] = partial(time_server, stopped(again))
     return {**found}
 
