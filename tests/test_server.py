@@ -296,6 +296,15 @@ def test_what_only_the_server_knows_is_in_its_answers(built):
     assert "serverId=1" in told(built, "conf")
 
 
+@pytest.mark.parametrize("built", [{"four_letter_words": ["*"]}], indirect=True)
+def test_only_srst_resets_the_latencies(built):
+    latency = built.replica.clients.latency
+    latency.add(5)
+    for word, count in (("srvr", 1), ("srst", 0)):
+        built.answer_command(word)
+        assert latency.recent().count == count
+
+
 def told(built, word):
     return set(built.answer_command(word).decode().splitlines())
 

@@ -143,3 +143,13 @@ def test_a_link_that_its_replica_has_closed_delivers_no_queued_frame():
     receive, frames = queued[0]
     receive(frames)
     assert not received
+
+
+def test_healing_without_parties_undoes_every_cut_and_partition():
+    network = VirtualNetwork(Timeline())
+    network.cut(1, 2)
+    network.part(frozenset({3}))
+    network.heal(frozenset({4}))
+    assert [network.reaches(1, other) for other in (2, 3)] == [False, False]
+    network.heal(frozenset())
+    assert [network.reaches(1, other) for other in (2, 3)] == [True, True]

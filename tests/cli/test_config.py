@@ -149,3 +149,16 @@ def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
 
     monkeypatch.setattr(module, "commit", commit)
     assert kit.run(config, "apply app /app --yes")[1][-1].endswith(f"; {note}")
+
+
+@pytest.mark.parametrize(("option", "status", "port"), [("", 1, b"2"), ("--force", 0, b"1")])
+def test_only_force_overwrites_uncommitted_files(kit, tmp_path, monkeypatch, option, status, port):
+    monkeypatch.setattr(module, "uncommitted", lambda _folder, files: files)
+    assert kit.run(config, f"fetch app /app --yes {option}")[0] == status
+    assert (tmp_path / "app/port").read_bytes() == port
+
+
+@pytest.mark.parametrize("command", ["diff", "apply --yes", "fetch --yes"])
+@pytest.mark.parametrize("path", ["app", "/app/", "/app//port"])
+def test_an_odd_path_is_refused_before_a_session_opens(kit, command, path):
+    assert (kit.run(config, f"{command} app {path}")[0], kit.found) == (2, None)

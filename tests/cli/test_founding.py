@@ -122,4 +122,5 @@ def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, ty
     done = run(rescue, "--" if typed else "--yes", survivor, typed=typed)
     assert (done.exit_code, words in done.output) == (status, True), done.output
     assert (ensemble_of(survivor) == before) == bool(status)
+    assert ("the old data are kept in " in done.output) == (status == 0)
     assert len(asked) == (1 if told and status else 2)

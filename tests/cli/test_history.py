@@ -4,6 +4,7 @@ import pytest
 
 from coord.cli.history import _gap_text, history
 from coord.history.changes import Gap
+from coord.history.reading import read_history
 from tests.cli.in_memory import KitCommands
 from tests.history.test_reading import night
 
@@ -52,6 +53,7 @@ def test_list(kit, night, words, status, last_line):
         ("/app --to 1 --yes --if-version 0", 0, "reverted: /app is at version 1", b"a"),
         ("/app/mine --to 0 --yes", 2, "only its owner can bring it back", b"b"),
         ("/p/c --to 0 --yes", 2, "/p is gone, too", b"b"),
+        ("/p --to 0 --yes", 1, "somebody has changed /p since", b"b"),
     ],
 )
 def test_revert(kit, night, words, status, last_line, data):
@@ -67,3 +69,9 @@ def test_a_gap_names_the_ends_that_are_known(since_ms, until_ms, when):
     text = _gap_text(Gap(since_ms=since_ms, until_ms=until_ms, reason="why"))
     shortened = text.replace("1970-01-01 00:00:0", "T").replace(" UTC", "")
     assert shortened == f"-- writes {when} are not known: why"
+
+
+@pytest.mark.usefixtures("kit")
+def test_a_version_is_found_by_the_zxid_that_wrote_it(night):
+    past = read_history(night.folder, "/app")
+    assert past.version(zxid=past.version(1).mzxid).data == b"a"

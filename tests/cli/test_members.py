@@ -255,11 +255,13 @@ FOUR = {"coord_replica": "4"}
     ],
 )
 async def test_a_new_member_must_run_without_foreign_data(
-    autojump_clock, monkeypatch, answers, refusal
+    autojump_clock, monkeypatch, capsys, answers, refusal
 ):
     answering(monkeypatch, *answers)
     if not refusal:
         await module.require_running(OneMember("observer"), NEW)
+        waiting = "" if answers[0] else "waiting for replica 4 to answer at d:2181\n"
+        assert capsys.readouterr().out == waiting
         return
     with pytest.raises(ReconfigError, match=refusal):
         await module.require_running(OneMember("observer"), NEW)

@@ -87,6 +87,7 @@ def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
     assert "such as {2,3,4,5}, committed without it: that pays" in said
     # With three, a follower's disk and the leader's are a quorum, and the follower sees it.
     assert "does not pay" in run("check", "majority", "--delays", str(three))
+    assert "give the ensemble" not in run("check", "majority", "--delays", str(three))
     found = told("check", "majority", "--delays", str(three))
     assert (found["fast"], found["client_wait"], found["fast_wait"]) == (3, 50, 50)
     assert "its wait with a fast quorum" in run("plan", "--replicas", "3", "--delays", str(three))
@@ -108,6 +109,7 @@ def test_delays_are_a_matrix_in_a_file(tmp_path):
     found = {analysis["text"]: analysis for analysis in told(*plan, "--objective", "latency")}
     assert found["majority"]["commit_wait"] == pytest.approx((2.5 + 2.5 + 80.5) / 3)
     assert "write" in run(*plan)
+    assert "fast" in run(*plan).splitlines()[0]
 
 
 @pytest.mark.parametrize(
@@ -132,6 +134,10 @@ def test_what_if_says_what_goes_on_and_what_the_next_failure_stops():
     assert "if 2 fails too, this stops: elections" in said
     said = run("whatif", "grid [[1,2],[3,4]]", "--down", "3,4", exit_code=1)
     assert "no, it needs 3 or 4" in said
+    assert said.splitlines()[0].endswith(", down: 3, 4")
+    assert "one more failure stops nothing else" not in said
+    said = run("whatif", "majority", "--replicas", "5", "--down", "1")
+    assert "one more failure stops nothing else" in said
     found = told("whatif", "majority", "--down", "1")
     assert found["now"] == {"commits": True, "reads": True, "elects": True}
 
@@ -218,3 +224,9 @@ def test_a_plan_says_how_many_rows_it_leaves_out(monkeypatch):
     more = len(told("plan", "--replicas", "4")) - 1
     assert f"\n{more} more with --all\n" in run("plan", "--replicas", "4")
     assert "more with --all" not in run("plan", "--replicas", "4", "--all")
+
+
+def test_a_check_shows_election_and_replication_side_by_side():
+    said = " ".join(run("check", "simple L=4 R=2", "--replicas", "5").split())
+    assert "election replication minimal quorums 5 10 " in said
+    assert "smallest 4 2 failures tolerated 1 3 " in said

@@ -1,20 +1,25 @@
 """What commands print and ask in rare cases, and what they leave untouched."""
 
 import io
+import logging
 from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.backup import _report_damage
 from coord.cli.config import _show
 from coord.cli.console import explained
 from coord.cli.ensemble import _warn_of_dropped
 from coord.cli.export import export
 from coord.cli.figures import examples
 from coord.cli.history import _last_time_or_zxid
-from coord.cli.importing import import_
+from coord.cli.importing import _algorithms, import_
+from coord.cli.lock import elect, lock
 from coord.cli.main import COMMANDS, main
-from coord.cli.own_host import _behind_serve
+from coord.cli.own_host import _behind_serve, _configurations
 from coord.cli.quorum import quorum
 from coord.cli.reviewing import confirm
 from coord.cli.servers import shown
@@ -22,7 +27,9 @@ from coord.cli.shell.nodes import dump
 from coord.cli.shell.output import Output
 from coord.cli.status import _share_by_votes
 from coord.cli.znode import data_record, record
+from coord.duration import seconds_of
 from coord.quorums import parse
+from coord.storage.archive_files import MISSING, Damage
 from tests.zookeeper.test_folder import snapshot_of
 
 
@@ -129,3 +136,43 @@ def test_export_names_what_zookeeper_must_be_configured_with(tmp_path, monkeypat
 
 def test_a_missing_znode_as_json():
     assert record("/a", None) == {"path": "/a", "exists": False}
+
+
+@pytest.mark.parametrize(
+    ("name", "fault", "is_torn_end", "is_whole", "ending"),
+    [
+        ("1.backup", "is damaged", False, False, "is damaged"),
+        ("1.backup", MISSING, False, True, "can be restored without it"),
+        ("1.log", "is damaged", False, True, "can be restored without it"),
+        ("1.log", "ends within a record", True, True, "That is no damage"),
+    ],
+)
+def test_a_check_says_what_a_fault_costs(capsys, name, fault, is_torn_end, is_whole, ending):
+    assert _report_damage([Damage(Path(name), fault, is_torn_end)], []) is is_whole
+    assert capsys.readouterr().err.endswith(f"{ending}\n")
+
+
+def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
+    monkeypatch.setattr("coord.cli.importing.hash_sizes", lambda _acl: {20})
+    assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
+    assert "no password fits those entries" in capsys.readouterr().err
+
+
+def test_reading_this_hosts_files_leaves_logging_on(monkeypatch, tmp_path):
+    monkeypatch.setattr("coord.cli.own_host._files_of_processes", lambda: [tmp_path / "none"])
+    assert _configurations()[0] == []
+    assert logging.root.manager.disable == logging.NOTSET
+
+
+@pytest.mark.parametrize("text", ["", " ", "s", "1s and"])
+def test_a_duration_needs_a_number_and_nothing_else(text):
+    with pytest.raises(ValueError, match="is no time"):
+        seconds_of(text)
+
+
+@pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
+def test_lock_and_elect_hold_what_their_names_say(monkeypatch, command, what):
+    held = []
+    monkeypatch.setattr("coord.cli.lock._hold", lambda *given: held.append(given))
+    assert CliRunner().invoke(command, "/a true").exit_code == 0
+    assert [(kind, options["path"]) for kind, options in held] == [(what, "/a")]

@@ -499,3 +499,10 @@ async def test_deleteall_also_deletes_what_others_create_meanwhile(
 
 def test_a_history_file_that_cannot_be_written_is_kept_in_memory(tmp_path):
     assert isinstance(prompt.open_history(tmp_path), InMemoryHistory)
+
+
+async def test_a_dry_run_of_a_sequential_create_allows_a_znode_at_its_prefix(shell, capfd):
+    await (await shell.zk()).create("/a")
+    refused = await outcome(shell, capfd, "create --dry-run /a x")
+    allowed = await outcome(shell, capfd, "create --dry-run -s /a x")
+    assert ("exists" in str(refused).lower(), "exists" in str(allowed).lower()) == (True, False)

@@ -55,6 +55,7 @@ def test_an_entry_of_the_audit_log_is_json_in_either_form(form):
         ("\x1b[2Jcleared", r"\x1b[2Jcleared"),
         ("\u202egnp.exe \udcff", r"\u202egnp.exe \udcff"),
         ("Grüße 日本", "Grüße 日本"),
+        ("x" * CHARACTERS_MAX, "x" * CHARACTERS_MAX),
         ("x" * (CHARACTERS_MAX + 1), "x" * CHARACTERS_MAX + "..."),
     ],
 )
@@ -132,4 +133,5 @@ def test_a_traceback_reaches_a_standard_error_without_a_descriptor(capsys, caplo
         LOG.info("ended", exc_info=KeyError("gone"))
         [handler] = logging.getLogger().handlers[-1:]
     handler._thread.join()
+    assert handler not in logging.getLogger().handlers
     assert json.loads(capsys.readouterr().err)["traceback"] == "KeyError: 'gone'"

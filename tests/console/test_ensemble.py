@@ -1,10 +1,13 @@
 """What the console concludes from the answers of all replicas, and what it keeps of the past."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from coord.console import timeline
-from coord.console.ensemble import OtherReplicas, row_of
+from coord.console.ensemble import OtherReplicas, row_of, without
 from coord.console.timeline import ReplicaTimeline
+from coord.quorums import parse
 from coord.status.event_log import EventLog
 from coord.status.four_letter_words import answer
 from coord.status.status import ServerFacts, Status
@@ -123,3 +126,16 @@ def test_a_replica_that_is_cut_off_shows_how_far_it_lags(three):
     rows = {each: row(three, each) | newer for each in three.followers}
     shown = shown_at(three, own, rows)
     assert shown["members"][own - 1]["lag"] == 1000 - three[own].replica.applied.index
+
+
+def test_where_elections_need_every_voter_only_the_leaders_death_stops_writes():
+    electorate = SimpleNamespace(system=parse("simple L=3 R=2", (1, 2, 3)))
+    membership = SimpleNamespace(voters=(1, 2, 3), electorates=[electorate])
+    assert without(1, membership, frozenset({1, 2, 3}), 1).startswith("Writes stop")
+    assert without(2, membership, frozenset({1, 2, 3}), 1).startswith("Writes go on")
+
+
+def test_a_firewall_before_the_leader_alone_raises_no_false_alarm(three):
+    own, other = three.followers
+    shown = shown_at(three, own, {three.leader: SILENT, other: row(three, other)})
+    assert (shown["leader"], shown["is_well"], shown["warnings"]) == (three.leader, True, [])

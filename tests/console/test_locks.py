@@ -1,6 +1,7 @@
 """Who holds what, and since when: on a replica in memory, whose time the tests control."""
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -259,3 +260,20 @@ def test_a_lease_of_curator_from_before_a_restart_has_bounds(stage):
     stage.restart_console()
     stage.wait(2)
     assert stage.ages() == [(True, 2, 5)]
+
+
+def test_an_answer_stops_when_the_replica_distrusts_its_tree(stage, monkeypatch):
+    stage.join()
+    steps = stage.visitor.console.page(AdminRequest("/console/locks", "", b""))
+    next(steps)
+    monkeypatch.setattr(stage.ensemble[1].replica, "reload", SimpleNamespace(is_needed=True))
+    assert ended(steps).status == 503
+
+
+def test_departures_behind_a_holder_do_not_pile_up(stage, monkeypatch):
+    monkeypatch.setattr(departures, "DEPARTURES_MAX", 2)
+    stage.join()
+    for _ in range(5):
+        stage.leave(stage.join())
+    stage.wait(1)
+    assert len(stage.visitor.console._dates._departures.get(b"/q", ())) <= 2

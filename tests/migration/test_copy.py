@@ -184,3 +184,9 @@ async def test_a_znode_that_the_target_refuses_counts_as_not_copied(sides):
     await sides.copy.catch_up()
     assert sides.copy.behind
     assert "/a/b/c" not in sides.copy._kept
+
+
+async def test_a_switch_is_refused_while_the_copy_stays_behind_a_quiet_source(sides, monkeypatch):
+    monkeypatch.setattr(Copy, "behind", 1)
+    with pytest.raises(Bypassed):
+        await sides.switch.carry_out()

@@ -197,3 +197,7 @@ async def test_silent_connections_stay_within_the_limit_even_if_they_come_at_onc
 async def test_other_tasks_run_between_the_steps_of_a_page():
     with assert_checkpoints():
         await in_turns(in_steps())
+
+
+async def test_only_options_is_answered_for_the_whole_server(address):
+    assert (await ask(address, b"GET * HTTP/1.0\r\n\r\n")).endswith(b"this is /x")

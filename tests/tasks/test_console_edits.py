@@ -285,7 +285,7 @@ def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, mon
 def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
     def version(is_open):
         acl = READABLE if is_open else (Acl(31, BOB),)
-        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": ()}
+        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": (), "kind": None}
         return SimpleNamespace(encoded_acl=jute.encode(AclList(acl)), **fields)
 
     class Change(SimpleNamespace):
@@ -299,3 +299,6 @@ def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monk
     monkeypatch.setattr("coord.tasks.console_job.CHANGES_MAX", 3)
     found = history(str(tmp_path), "/a", [["world", "anyone"]], None)
     assert (found["older"], [each["zxid"] for each in found["events"]]) == (1, ["0x1", None, None])
+    past.version = lambda zxid: versions[zxid]
+    opened, closed = (history(str(tmp_path), "/a", [["world", "anyone"]], n) for n in (1, 2))
+    assert ("data" in opened, "data" in closed, closed.get("status")) == (True, False, 403)

@@ -86,3 +86,10 @@ def test_a_start_names_an_empty_folder_and_a_failed_compilation(
     assert ("an empty folder" in lines[0].text) == began_empty
     failure = ["this installation could not be compiled: no gcc"] * bool(reason)
     assert [line.partition(".")[0] for line in warnings] == [*failure, "a doubt"]
+
+
+async def test_a_follower_has_nothing_to_hand_over():
+    node = SimpleNamespace(established=True, leader=2, resign=pytest.fail)
+    node.membership = SimpleNamespace(other_voters=(2,))
+    replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready={2: None}))
+    await hand_over(replica, pytest.fail, pytest.fail, trio.open_memory_channel(0)[1])

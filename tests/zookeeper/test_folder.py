@@ -8,12 +8,15 @@ from zlib import adler32
 import pytest
 from click.testing import CliRunner
 
+from coord import jute
 from coord.cli.importing import import_
+from coord.state.permissions import AclList
+from coord.wire.records import Acl, Id
 from coord.zookeeper import backup
 from coord.zookeeper.folder import MissingFiles, newest_snapshot
 from coord.zookeeper.snapshots import HEAD, STORED_STAT, read_snapshot
 from coord.zookeeper.transactions import DamagedFile
-from coord.zookeeper.tree import scratch_tree
+from coord.zookeeper.tree import scratch_tree, stored_acl
 
 SNAPPY = b64decode(
     "glNOQVBQWQAAAAABAAAAAQAAAJ7JAyBaS1NOAAAAAv8NAQAACQEAAQkHBQgBDAEEPAV3b3JsZAAAAAZhbnlvbmUNIwAA"
@@ -118,3 +121,14 @@ def test_a_damaged_snapshot_is_passed_over_only_for_an_older_one(tmp_path, suffi
         (tmp_path / "snapshot.5").write_bytes(WHOLE)
         (told,) = newest_snapshot(tree, tmp_path, print)
         assert (why in told, tree.zxid) == (True, 5)
+
+
+def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number(tmp_path):
+    acl = (Acl(1, Id("ip", "10.0.0.1")),)
+    table = (1).to_bytes(4) + (7).to_bytes(8) + jute.encode(AclList(acl))
+    stats = (STORED_STAT.pack(number, *[0] * 9) for number in (-1, 7))
+    znodes = snapshot_of(0, 0)[len(HEAD) + 4 :].replace(*stats)
+    (path := tmp_path / "snapshot.0").write_bytes(resealed(HEAD + table + znodes))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, lambda *_: None)
+        assert {znode.acl for _path, znode in tree.znodes()} == {stored_acl(acl)}
