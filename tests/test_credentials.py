@@ -5,7 +5,8 @@ import ssl
 import time
 from base64 import b64decode
 from datetime import UTC, datetime, timedelta
-from itertools import count
+from itertools import count, islice
+from types import SimpleNamespace
 
 import pytest
 
@@ -204,3 +205,9 @@ def test_openssls_own_reason_is_passed_on(folder, monkeypatch):
         monkeypatch.setattr(module, "load_identity", refuse)
         with pytest.raises(credentials.CredentialError, match=r"good\.pem: ee key too small$"):
             credentials.contexts(files(folder, "good good"))
+
+
+def test_a_root_in_the_certificates_own_file_ends_the_chain(monkeypatch):
+    monkeypatch.setattr(credentials, "_authorities", lambda _path: [{"subject": 1, "issuer": 1}])
+    signers = credentials._signers(SimpleNamespace(certificate="own.pem", authority=None), 1)
+    assert [key for key, _path, _found in islice(signers, 2)] == ["tls_certificate"]

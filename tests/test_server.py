@@ -405,3 +405,20 @@ async def test_the_end_closes_a_backup_and_a_checkpoint_and_gives_the_folder_bac
     monkeypatch.setattr(server, "give_to_owner", done.append)
     await starts.run(file)
     assert done == ["backup", "checkpoint", file.data_dir]
+
+
+def test_the_start_is_logged(built, monkeypatch, caplog):
+    monkeypatch.setattr(server.lifecycle, "finish_loading", lambda: None)  # it freezes the heap
+    caplog.set_level("INFO", logger="coord.server")
+    built._started()
+    assert str(built.config.data_dir) in caplog.text
+
+
+async def test_a_running_replica_creates_its_write_ahead_file(starts, tmp_path, monkeypatch):
+    async def create(started):
+        asked.append(started)
+
+    asked = []
+    monkeypatch.setattr(Server, "_create_write_ahead_file", create)
+    await starts.run(loopback(tmp_path))
+    assert asked == starts.servers

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -225,3 +226,40 @@ def test_a_child_in_a_pipeline_gets_the_terminal_when_it_asks_for_it(monkeypatch
         assert not given
         child._stop(signal.SIGTTIN)
     assert given == [77, (77, signal.SIGCONT), os.getpgrp()]
+    with GroupChild(["cat"], {}, subprocess.DEVNULL) as child:  # one with its own input does not
+        child._stop(signal.SIGTTIN)
+    assert given[3:] == []
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_dev_forwards_signals_to_its_command_and_ends_with_its_status(monkeypatch):
+    forward, forwarded = trio.open_memory_channel(1)
+
+    class SignalledChild(nullcontext):
+        """Ends at its first signal."""
+
+        signal, wait = forward.send_nowait, forwarded.receive
+
+    send, arriving = trio.open_memory_channel(1)
+    send.send_nowait(signal.SIGTERM)
+    monkeypatch.setattr(dev, "Child", lambda *_, **_options: SignalledChild())
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
+    monkeypatch.setattr(dev, "GuardianProcess", nullcontext)
+    ensemble = SimpleNamespace(hosts="a:1", pause=lambda _seconds: None)
+    with trio.fail_after(1):
+        assert await dev._run_beside(("cat",), ensemble) == signal.SIGTERM
+
+
+def test_a_new_replica_ignores_hangups_until_it_handles_them(monkeypatch):
+    handlers, guarded = {}, []
+    with monkeypatch.context() as patch:
+        patch.setattr(signal, "signal", handlers.__setitem__)
+        dev._prepare_replica(SimpleNamespace(tell=guarded.append))
+    assert (handlers, guarded) == ({signal.SIGHUP: signal.SIG_IGN}, [os.getpid()])
+
+
+def test_giving_the_terminal_away_restores_the_handler_of_sigttou(monkeypatch):
+    monkeypatch.setattr(os, "tcsetpgrp", lambda *_: None)
+    original = signal.signal(signal.SIGTTOU, signal.SIG_DFL)
+    groups._give_terminal(77)
+    assert signal.signal(signal.SIGTTOU, original) == signal.SIG_DFL

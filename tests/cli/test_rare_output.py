@@ -22,7 +22,7 @@ from coord.cli.main import COMMANDS, main
 from coord.cli.own_host import _behind_serve, _configurations
 from coord.cli.quorum import quorum
 from coord.cli.reviewing import confirm
-from coord.cli.servers import shown
+from coord.cli.servers import _ask, shown
 from coord.cli.shell.nodes import dump
 from coord.cli.shell.output import Output
 from coord.cli.status import _share_by_votes
@@ -176,3 +176,13 @@ def test_lock_and_elect_hold_what_their_names_say(monkeypatch, command, what):
     monkeypatch.setattr("coord.cli.lock._hold", lambda *given: held.append(given))
     assert CliRunner().invoke(command, "/a true").exit_code == 0
     assert [(kind, options["path"]) for kind, options in held] == [(what, "/a")]
+
+
+def test_a_long_answer_to_a_four_letter_word_is_read_whole(monkeypatch):
+    parts, sent = [b"one ", b"two", b""], []
+
+    class PiecemealSocket(nullcontext):
+        sendall, recv = sent.append, lambda _self, _size: parts.pop(0)
+
+    monkeypatch.setattr("coord.cli.servers._connected", lambda *_: nullcontext(PiecemealSocket()))
+    assert (_ask("a", 1, "cons", None, ""), sent) == ("one two", [b"cons\n"])

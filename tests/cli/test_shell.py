@@ -20,7 +20,7 @@ from coord.cli.shell.running import run_script
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import UsageError, quoted, split
 from coord.cli.shell.table import COMMANDS
-from coord.client import Client, NoAuth
+from coord.client import Client, NoAuth, State
 from coord.client.connection import SessionConnection
 from coord.wire.numbers import OpCode
 from tests.client.conftest import fake
@@ -506,3 +506,12 @@ async def test_a_dry_run_of_a_sequential_create_allows_a_znode_at_its_prefix(she
     refused = await outcome(shell, capfd, "create --dry-run /a x")
     allowed = await outcome(shell, capfd, "create --dry-run -s /a x")
     assert ("exists" in str(refused).lower(), "exists" in str(allowed).lower()) == (True, False)
+
+
+async def test_a_change_of_the_connection_is_shown_only_beside_a_prompt(shell, capfd):
+    await shell.zk()
+    shell._tell_state(State.AWAY)
+    shell.output.aside = aside = io.StringIO()
+    shell._tell_state(State.AWAY)
+    await shell.connection.close()
+    assert (aside.getvalue(), capfd.readouterr().out) == (f"event: Away {HOSTS}\n", "")

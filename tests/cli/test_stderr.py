@@ -5,6 +5,7 @@ import logging
 import os
 import subprocess
 import sys
+from contextlib import closing
 from datetime import datetime
 
 import pytest
@@ -13,6 +14,7 @@ from coord.cli.stderr import (
     CHARACTERS_MAX,
     LINES_MAX,
     JsonLine,
+    StandardError,
     TextLine,
     logging_to_stderr,
     printable,
@@ -135,3 +137,12 @@ def test_a_traceback_reaches_a_standard_error_without_a_descriptor(capsys, caplo
     handler._thread.join()
     assert handler not in logging.getLogger().handlers
     assert json.loads(capsys.readouterr().err)["traceback"] == "KeyError: 'gone'"
+
+
+def test_lost_lines_are_reported_once_the_queue_is_empty(monkeypatch):
+    written = []
+    monkeypatch.setattr("coord.cli.stderr._write", written.append)
+    with closing(StandardError()) as handler:
+        handler._lost = 3
+    handler._thread.join()
+    assert b"3 lines are lost" in b"".join(written)

@@ -64,6 +64,7 @@ def test_each_backlog_of_a_client_is_charged_to_the_memory_budget(ends):
         transport.connection.write(LARGE)
         transport.flush()
         assert transport._counted_bytes
+        assert transport.connection.unsent_parts
         assert read_all(poller, theirs, len(LARGE)) == LARGE
 
     shared = dict.fromkeys(["_clients", "connection"], "it has its own tests")
