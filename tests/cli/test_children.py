@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import subprocess
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -19,6 +20,7 @@ from coord.cli.jobs import JobChild
 from coord.cli.running import refuse_missing
 from coord.cli.watch import Watching
 from coord.wire.address import Address
+from tests.ensemble.processes import reserve_ports
 
 
 @pytest.mark.parametrize("kind", [GroupChild, JobChild])
@@ -263,3 +265,14 @@ def test_giving_the_terminal_away_restores_the_handler_of_sigttou(monkeypatch):
     original = signal.signal(signal.SIGTTOU, signal.SIG_DFL)
     groups._give_terminal(77)
     assert signal.signal(signal.SIGTTOU, original) == signal.SIG_DFL
+
+
+def test_dev_takes_a_port_whose_last_connection_still_lingers():
+    (port,) = reserve_ports(1)
+    place = Address("127.0.0.1", port)
+    with (
+        socket.create_server((place.host, port)) as listener,
+        socket.create_connection((place.host, port)),
+    ):
+        listener.accept()[0].close()  # the side that closes first lingers
+    assert dev._free_addresses(place, 0, 1) == [place]

@@ -30,6 +30,7 @@ from coord.cli.znode import data_record, record
 from coord.duration import seconds_of
 from coord.quorums import parse
 from coord.storage.archive_files import MISSING, Damage
+from coord.zookeeper.export import state_in
 from tests.zookeeper.test_folder import snapshot_of
 
 
@@ -186,3 +187,13 @@ def test_a_long_answer_to_a_four_letter_word_is_read_whole(monkeypatch):
 
     monkeypatch.setattr("coord.cli.servers._connected", lambda *_: nullcontext(PiecemealSocket()))
     assert (_ask("a", 1, "cons", None, ""), sent) == ("one two", [b"cons\n"])
+
+
+def test_an_export_reports_its_progress_up_to_the_end(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "snapshot.0").write_bytes(snapshot_of(2, 4))
+    CliRunner().invoke(import_, ". backup")
+    steps = []
+    with Path("backup").open("rb") as file, state_in(file, tmp_path, lambda *at: steps.append(at)):
+        done, total = steps[-1]
+    assert done == total > 0

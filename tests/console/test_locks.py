@@ -1,7 +1,6 @@
 """Who holds what, and since when: on a replica in memory, whose time the tests control."""
 
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -262,11 +261,11 @@ def test_a_lease_of_curator_from_before_a_restart_has_bounds(stage):
     assert stage.ages() == [(True, 2, 5)]
 
 
-def test_an_answer_stops_when_the_replica_distrusts_its_tree(stage, monkeypatch):
+def test_an_answer_stops_when_the_replica_distrusts_its_tree(stage):
     stage.join()
     steps = stage.visitor.console.page(AdminRequest("/console/locks", "", b""))
     next(steps)
-    monkeypatch.setattr(stage.ensemble[1].replica, "reload", SimpleNamespace(is_needed=True))
+    stage.ensemble[1].replica.reload.is_needed = True
     assert ended(steps).status == 503
 
 
@@ -277,3 +276,13 @@ def test_departures_behind_a_holder_do_not_pile_up(stage, monkeypatch):
         stage.leave(stage.join())
     stage.wait(1)
     assert len(stage.visitor.console._dates._departures.get(b"/q", ())) <= 2
+
+
+def test_a_new_console_dates_a_hold_exactly_if_the_queue_has_not_changed_since(stage):
+    stage.leave(stage.join())
+    stage.join()
+    stage.wait(3)
+    stage.create("/elsewhere")
+    stage.restart_console()
+    stage.wait(2)
+    assert stage.ages() == [(True, 5, 5)]

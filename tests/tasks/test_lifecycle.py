@@ -93,3 +93,13 @@ async def test_a_follower_has_nothing_to_hand_over():
     node.membership = SimpleNamespace(other_voters=(2,))
     replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready={2: None}))
     await hand_over(replica, pytest.fail, pytest.fail, trio.open_memory_channel(0)[1])
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_warm_up_does_not_delay_the_start(monkeypatch):
+    asked_s, begun = [], trio.current_time()
+    monkeypatch.setattr(
+        "coord.frozen.incomplete", lambda: asked_s.append(trio.current_time()) or ()
+    )
+    await lifecycle.warm_up()
+    assert asked_s == [pytest.approx(begun + lifecycle.WARM_UP_AFTER_S)]

@@ -162,3 +162,12 @@ def test_a_link_is_flushed_once_for_all_frames_of_a_round(ends):
     for frame in (b"one", b"two"):
         transport.send(frame)
     assert [*poller.woken] == [transport]
+
+
+def test_long_replies_go_out_before_the_next_client_is_read(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+    transport.connection.write(LARGE)
+    theirs.send(b"\0")
+    transport.ready(READ)
+    assert theirs.recv(100) == LARGE[:100]
