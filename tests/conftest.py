@@ -28,7 +28,6 @@ if not os.environ.get("COORD_TEST_COMPILED"):
 
 hypothesis.settings.register_profile(
     "suite",
-    derandomize=False,  # Hypothesis sets it where CI is set, and then ignores --seed
     deadline=None,  # a machine that stands still is no fault
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
     max_examples=EXAMPLES,

@@ -7,6 +7,7 @@ from collections.abc import Generator
 from contextlib import suppress
 
 import pytest
+from hypothesis import settings
 from trio._core import _run
 
 from tests.plugins.stalls import has_real_servers
@@ -25,6 +26,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     option = config.option
     option.hypothesis_seed = option.hypothesis_seed or str(option.seed)
+    # Where the variable CI is set, Hypothesis derandomizes, and then ignores the seed.
+    settings.register_profile("seeded", settings(), derandomize=False)
+    settings.load_profile("seeded")
     option.ensemble_seed = option.ensemble_seed or option.seed
     with suppress(ImportError):  # newer versions draw constants from whatever is imported so far
         from hypothesis.internal.conjecture import providers
