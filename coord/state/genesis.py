@@ -23,8 +23,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 8
-"""The newest format level: the version of the rules for applying entries. There are 1, 7 and 8.
+FORMAT_LEVEL: Final = 9
+"""The newest format level: the version of the rules for applying entries. There are 1 and 7 to 9.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see `coord.replica.changes`.
@@ -49,6 +49,8 @@ EIGHTH_RULES: Final = 8
 - A multi changes at most 256 MiB.
 - The tree counts descendants for its upper levels only: see `coord.state.tree`.
 """
+NINTH_RULES: Final = 9
+"""A session's ephemeral znodes are listed, and so deleted, by parent and name: see `listed_key`."""
 _DIGEST: Final = "digest"
 
 
@@ -164,6 +166,8 @@ def put_settings(tree: DataTree, settings: Settings) -> None:
     tree.put_row(Table.META, SETTINGS_KEY, jute.encode(settings))
     if settings.format_level >= EIGHTH_RULES:
         tree.count_upper_levels()
+    if settings.format_level >= NINTH_RULES:
+        tree.list_by_name()
 
 
 def settings_of(tree: DataTree) -> Settings:

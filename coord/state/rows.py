@@ -10,12 +10,13 @@ from typing import Final
 
 from librt.strings import read_i64_be
 
+from coord.state.paths import last_slash
 from coord.state.record import checksum_of, crc32
 from coord.state.store import Table
 
 _HASH_SIZE: Final = 16
 _PATH_LENGTH_MAX: Final = 180
-"""A key holds the hash of a longer path, because keys have at most 200 bytes."""
+"""A key holds the hash of a longer path, because keys have at most 204 bytes."""
 
 _NUMBER: Final = Struct(">q")
 
@@ -41,7 +42,17 @@ def number_in(key: bytes) -> int:
 
 
 def listed_key(number: int, path: bytes) -> bytes:
-    """Return a znode's key under its owner in EPHEMERALS, or under its due time in REAPABLE."""
+    """Return a znode's key under its owner in EPHEMERALS, or under its due time in REAPABLE.
+
+    Siblings are adjacent and sorted by name, as in the tree's file. Deleting them in this order
+    rewrites each page of that file once, instead of one page for each znode.
+    """
+    cut = last_slash(path)
+    return _NUMBER.pack(number) + _hash(path[:cut]) + path_key(path[cut:])
+
+
+def hashed_key(number: int, path: bytes) -> bytes:
+    """Return the key that stood for `listed_key` before format level 9."""
     return _NUMBER.pack(number) + _hash(path)
 
 

@@ -10,6 +10,7 @@ Every change of a znode goes through `DataTree`, which keeps these invariants:
 1. Every znode but the root has a parent, whose numChildren and cversion count it.
 2. EPHEMERALS lists each ephemeral znode under its owner.
 3. REAPABLE lists each childless container and TTL node under the time at which it may be deleted.
+   In both tables a row has a `hashed_key` if it is older than the row (META, "by_name").
 4. DESCENDANTS holds, for each znode but the root, the number of descendants below its children.
    There is no row for 0, so a tree of two levels pays nothing. `save` writes these rows once for
    each entry. If the row (META, "depth") exists, znodes below COUNTED_DEPTH get no row: a create
@@ -37,6 +38,7 @@ from coord.state.store import Store, Table
 
 STATE_KEY: Final = b"state"
 DEPTH_KEY: Final = b"depth"
+BY_NAME_KEY: Final = b"by_name"
 COUNTED_DEPTH: Final = 16
 """The deepest level whose znodes have a count in DESCENDANTS."""
 CONTAINER_IDLE_MS: Final = 300_000
@@ -107,6 +109,7 @@ class DataTree:
         self._last_change = 0
         depth = self.row(Table.META, DEPTH_KEY)
         self._counted_depth = 0 if depth is None else depth[0]  # 0: all levels
+        self._lists_by_name = self.row(Table.META, BY_NAME_KEY) is not None
         stored = self.row(Table.META, STATE_KEY)
         state = counts_in(stored or bytes(_STATE.size))
         self.zxid, self.time_ms, self.last_session = state.zxid, state.time_ms, state.last_session
@@ -285,6 +288,11 @@ class DataTree:
         self._counted_depth = COUNTED_DEPTH
         self.put_row(Table.META, DEPTH_KEY, bytes([COUNTED_DEPTH]))
 
+    def list_by_name(self) -> None:
+        """From now on, give new rows of EPHEMERALS and REAPABLE a `listed_key`."""
+        self._lists_by_name = True
+        self.put_row(Table.META, BY_NAME_KEY, b"")
+
     def _is_counted(self, path: bytes) -> bool:
         return self._counted_part(path) == path
 
@@ -371,29 +379,38 @@ class DataTree:
         self.store.put_row(table, key, term.to_bytes(4, "big") + value)
         self.sum += term if old is None else term - checksum_of(old)
 
-    def delete_row(self, table: Table, key: bytes) -> None:
-        """Remove a row, if it is there."""
+    def delete_row(self, table: Table, key: bytes) -> bool:
+        """Remove a row, and return whether it was there."""
         old = self.store.row(table, key)
         if old is not None:
             if self._undo is not None:
                 self._undo.keep(self.store.put_row, table, key, old)
             self.store.delete_row(table, key)
             self.sum -= checksum_of(old)
+        return old is not None
 
     def _list(self, path: bytes, record: bytes) -> None:
         """Index an ephemeral znode in EPHEMERALS, a childless container or TTL node in REAPABLE."""
         if record[KIND_AT] == _EPHEMERAL:
-            self.put_row(Table.EPHEMERALS, rows.listed_key(znode.owner_of(record), path), path)
+            self._put_listed(Table.EPHEMERALS, znode.owner_of(record), path)
             self.ephemeral_count += 1
         elif not znode.children_of(record):
-            self.put_row(Table.REAPABLE, rows.listed_key(due_of(record), path), path)
+            self._put_listed(Table.REAPABLE, due_of(record), path)
 
     def _unlist(self, path: bytes, record: bytes) -> None:
         if record[KIND_AT] == _EPHEMERAL:
-            self.delete_row(Table.EPHEMERALS, rows.listed_key(znode.owner_of(record), path))
+            self._delete_listed(Table.EPHEMERALS, znode.owner_of(record), path)
             self.ephemeral_count -= 1
         elif not znode.children_of(record):
-            self.delete_row(Table.REAPABLE, rows.listed_key(due_of(record), path))
+            self._delete_listed(Table.REAPABLE, due_of(record), path)
+
+    def _put_listed(self, table: Table, number: int, path: bytes) -> None:
+        key_of = rows.listed_key if self._lists_by_name else rows.hashed_key
+        self.put_row(table, key_of(number, path), path)
+
+    def _delete_listed(self, table: Table, number: int, path: bytes) -> None:
+        if not self.delete_row(table, rows.listed_key(number, path)):
+            self.delete_row(table, rows.hashed_key(number, path))
 
     def _count_deeper(self, parent: bytes, by: int) -> None:
         cut = last_slash(parent)

@@ -20,7 +20,7 @@ from coord.operations.sessions import (
     UpgradeRequest,
 )
 from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
-from coord.state.genesis import EIGHTH_RULES
+from coord.state.genesis import EIGHTH_RULES, NINTH_RULES
 from coord.state.reaping import ROWS_MAX
 from coord.state.store import Listing, Table
 from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
@@ -197,6 +197,31 @@ def test_by_the_older_rules_all_is_one_step():
     assert shell.run(f"get {STATS}") == "count=26,bytes=26"
     shell.run("close")
     assert len(shell.deleted()) == 25
+
+
+def test_siblings_are_swept_in_the_order_of_their_names_as_the_trees_file_has_them():
+    shell = owning(25)
+    shell.run("close")
+    swept = shell.deleted() + [path for _ in range(4) for path in shell.sweep(1)]
+    assert swept == sorted(f"/a/{n}" for n in range(25))
+
+
+@pytest.mark.parametrize("level", [EIGHTH_RULES - 1, NINTH_RULES - 1])
+def test_znodes_that_were_listed_by_older_rules_leave_their_lists_beside_newer_ones(level):
+    shell = owning(12, SMALL, attrs.evolve(SETTINGS, format_level=level))
+    shell.run("container /old; container /kept")
+    shell.machine.configure(configuration(), TIME_MS)
+    for name in "xy":
+        shell.run(f"create:1 /a/{name}; container /{name}")
+        shell.restart()
+    key_sizes = [len(key) for key, _ in shell.store.rows(Table.EPHEMERALS)]
+    assert Counter(key_sizes) == {24: 12, 26: 2}
+    shell.run("delete /a/0; delete /a/x; delete /old; delete /x; create /kept/child")
+    check(DataTree(shell.store))
+    shell.run("close")
+    shell.sweep(1)
+    assert shell.machine.ephemeral_count == 0
+    check(DataTree(shell.store))
 
 
 def test_a_restore_finishes_what_was_under_way():

@@ -21,6 +21,19 @@ def test_a_long_path_is_hashed_and_cannot_meet_a_short_one(length):
     assert key.startswith(b"/") == (length <= 180)
 
 
+def test_listed_siblings_are_adjacent_and_sorted_by_name():
+    paths = [b"/%s/%d" % (parent, n) for n in range(10) for parent in (b"a", b"a/1", b"b" * 999)]
+    paths.sort(key=lambda path: rows.listed_key(1, path))
+    assert [path[-1:] for path in paths] == [b"%d" % n for n in range(10)] * 3
+    assert len({path[:-1] for path in paths[:10]}) == 1
+
+
+def test_listed_keys_are_short_and_differ_wherever_paths_do():
+    paths = [b"/" + parent + name for parent in (b"", b"a/") for name in (b"x" * 179, b"x" * 180)]
+    keys = {rows.listed_key(1, path + last) for path in paths for last in (b"", b"y", b"z")}
+    assert (len(keys), max(map(len, keys))) == (12, 204)
+
+
 def test_damage_of_a_row_is_noticed():
     stored = rows.term_of(Table.META, b"k", b"value").to_bytes(4) + b"value"
     assert rows.is_intact(Table.META, b"k", stored)
