@@ -40,6 +40,11 @@ Result = TypeVar("Result")
 PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
 
+MANY_LEVELS = 8
+"""When so many levels of a path are missing, `ensure` creates the rest in a pipeline."""
+PIPELINE_BYTES = 1 << 20
+"""The most bytes of paths that this pipeline has in flight."""
+
 OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
 """The default ACL of a new znode: everybody may do everything.
 
@@ -211,10 +216,20 @@ class Calls:
             try:
                 await self._ensure_one(path[: ends[-1]], acl, container=is_container)
             except NoNode:
+                if len(ends) == MANY_LEVELS:
+                    await self._try_ancestors(path, acl)
                 if parent := path.rindex("/", 0, ends[-1]):
                     ends.append(parent)
             else:
                 ends.pop()
+
+    async def _try_ancestors(self, path: str, acl: tuple[Acl, ...]) -> None:
+        """Create all ancestors in a pipeline. Ignore errors: `ensure` will meet them again."""
+        ends = [end for end, letter in enumerate(path) if end and letter == "/"]
+        at_once, flag = 1 + PIPELINE_BYTES // len(path), CreateFlag.PERSISTENT
+        for first in range(0, len(ends), at_once):
+            creates = [CreateRequest(path[:end], b"", acl, flag) for end in ends[first:][:at_once]]
+            await self.exchange_all([Pending(OpCode.CREATE, each) for each in creates])
 
     async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
         flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT

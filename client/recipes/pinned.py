@@ -20,6 +20,7 @@ from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode
 from coord.wire.multi import WRITES, MultiOperation, MultiReply, MultiRequest, MultiResult
 from coord.wire.numbers import OpCode
+from coord.wire.records import Acl
 from coord.wire.requests import Create2Reply, CreateReply, ErrorReply, ExistsRequest
 
 
@@ -77,6 +78,9 @@ class PinnedCalls(Calls):
     async def exchange_all(self, requests: Sequence[Pending]) -> None:  # noqa: ARG002
         """Refuse a batch: it is no transaction, so it cannot carry a guard."""
         raise ValueError("a batch can carry no guard: use a transaction")
+
+    async def _try_ancestors(self, path: str, acl: tuple[Acl, ...]) -> None:
+        """Do nothing: a pipeline carries no guard, so `ensure` creates one level at a time."""
 
     async def _pin(
         self, send: Callable[..., Any], opcode: OpCode, request: object, decode: Decode | None

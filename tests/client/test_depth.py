@@ -6,9 +6,11 @@ from contextlib import suppress
 import pytest
 import trio
 
+from coord.client import Acl, Id, LockLost, NoChildrenForEphemerals, Permission
 from coord.client.connection import Pending
 from coord.wire.numbers import OpCode
 from tests.client.flavours.through import through, way
+from tests.client.slow import SlowLine
 
 FRAMES = 200
 DEEP = "/a" * (FRAMES + 50)
@@ -27,6 +29,33 @@ def few_frames():
 async def test_missing_ancestors_are_made_in_every_flavour(zk, flavour, beside_threads):
     async with way(flavour) as detour:
         assert await through(detour, zk).create(DEEP, makepath=True) == DEEP
+
+
+async def test_many_missing_levels_cost_few_round_trips(servers):
+    line, path = SlowLine(servers), ("/" + "a" * 99) * 250
+    async with line.connect() as zk:
+        line.delay, began = 1.0, trio.current_time()
+        await zk.ensure_path(path)
+        assert trio.current_time() - began < 100  # one level at a time: 500
+        assert await zk.exists(path)
+
+
+async def test_the_pipeline_gives_each_level_its_acl_and_hides_no_refusal(zk):
+    acl = [Acl(Permission.READ | Permission.CREATE, Id("world", "anyone"))]
+    await zk.ensure_path(DEEP, acl)
+    assert [list((await zk.get_acls(each))[0]) for each in ("/a", "/a" * 99, DEEP)] == [acl] * 3
+    await zk.create("/a/leaf", ephemeral=True)
+    with pytest.raises(NoChildrenForEphemerals):
+        await zk.ensure_path(f"/a/leaf{DEEP}")
+
+
+async def test_a_holder_makes_deep_paths_only_while_it_holds(zk, other):
+    async with zk.lock("/lock") as held:
+        await held.client.ensure_path(DEEP)
+    with pytest.raises(LockLost):
+        await held.client.ensure_path(f"/late{DEEP}")
+    assert await other.exists(DEEP)
+    assert not await other.exists("/late")
 
 
 async def test_a_deep_tree_is_made_read_and_deleted(zk):
