@@ -6,6 +6,7 @@ from typing import TypeVar
 import trio
 
 Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 AT_ONCE = 200
 """The limit of requests in flight for one call: enough to hide latency, yet fair to other calls."""
@@ -29,3 +30,16 @@ async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[
             nursery.start_soon(take)
     if errors:
         raise errors[0]
+
+
+async def results_of(
+    work: Callable[[Item], Awaitable[Result]], items: Collection[Item]
+) -> dict[Item, Result]:
+    """Like `for_each`, but return each item's result, in the order of the items."""
+    results: dict[Item, Result] = {}
+
+    async def note(item: Item) -> None:
+        results[item] = await work(item)
+
+    await for_each(note, items)
+    return {item: results[item] for item in items}

@@ -9,7 +9,7 @@ import trio
 
 from coord import names
 from coord.cli.servers import TIMEOUT_S, monitor
-from coord.client.parallel import for_each
+from coord.client.parallel import for_each, results_of
 from coord.pem import reason_of
 from coord.status.diagnosis import members_of
 from coord.wire.address import Address
@@ -23,12 +23,7 @@ Row = dict[str, str]
 async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Row]:
     """Return each replica's status, or a `fault`, in the order of the addresses."""
     places = [Address(*each) for each in addresses]
-    found: dict[Address, list[Row]] = {}
-
-    async def ask(place: Address) -> None:
-        found[place] = await _ask_name(place, tls)
-
-    await for_each(ask, places)
+    found = await results_of(lambda place: _ask_name(place, tls), places)
     members = members_of([row for rows in found.values() for row in rows])
     is_unclear = any(len(rows) > 1 and "fault" in row for rows in found.values() for row in rows)
     owners = await _owners(members) if is_unclear else {}
@@ -66,16 +61,15 @@ async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
         ips = await names.look_up(name.host)
     except (OSError, UnicodeError) as error:
         return [{"address": str(name), "fault": str(getattr(error, "strerror", "") or error)}]
-    rows = {ip: {"address": str(Address(ip, name.port))} for ip in sorted(ips)}
 
-    async def ask(ip: str) -> None:
-        answer = {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
+    async def ask(ip: str) -> Row:
         with trio.move_on_after(ANSWERED_WITHIN_S):
-            answer = await trio.to_thread.run_sync(_answer, name, ip, tls, abandon_on_cancel=True)
-        rows[ip].update(answer)
+            return await trio.to_thread.run_sync(_answer, name, ip, tls, abandon_on_cancel=True)
+        return {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
 
-    await for_each(ask, ips)
-    return [rows[ip] for ip in names.served_family({ip: "fault" not in rows[ip] for ip in rows})]
+    rows = await results_of(ask, sorted(ips))
+    served = names.served_family({ip: "fault" not in row for ip, row in rows.items()})
+    return [{"address": str(Address(ip, name.port))} | rows[ip] for ip in served]
 
 
 async def _owners(members: Mapping[int, str]) -> dict[str, int]:

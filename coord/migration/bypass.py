@@ -14,7 +14,7 @@ import trio
 
 from coord import names
 from coord.client import Client
-from coord.client.parallel import for_each
+from coord.client.parallel import results_of
 from coord.client.servers import open_any
 from coord.difference import first_few
 from coord.migration.relay import ClientRelay, Place
@@ -111,32 +111,22 @@ async def take_census(servers: Sequence[Place]) -> Census:
     """Ask all servers at once."""
     found: dict[int, OldConnection] = {}
     silent: list[str] = []
-
-    async def ask(server: Place) -> None:
-        answers = await _cons_of_each(*server)
+    for (host, port), answers in (await results_of(_cons_of_each, servers)).items():
         for answer in answers.values():
             found.update((each.session, each) for each in connections_in(answer))
         # A list starts with white space; a refusal does not.
         tells = {ip: answer.startswith((" ", "\n")) for ip, answer in answers.items()}
         ips = names.served_family(tells)
-        silent.extend(
-            f"{ip if len(ips) > 1 else server[0]}:{server[1]}" for ip in ips if not tells[ip]
-        )
-
-    await for_each(ask, servers)
+        silent += (f"{ip if len(ips) > 1 else host}:{port}" for ip in ips if not tells[ip])
     return Census(tuple(found[session] for session in sorted(found)), tuple(sorted(silent)))
 
 
-async def _cons_of_each(host: str, port: int) -> dict[str, str]:
+async def _cons_of_each(server: Place) -> dict[str, str]:
     """Return the answer at each IP address of a name, which may stand for several servers."""
-    answers = {}
-
-    async def ask(ip: str) -> None:
-        answers[ip] = await _cons((ip, port))
-
+    host, port = server
     with suppress(OSError, UnicodeError):
-        await for_each(ask, await names.look_up(host))
-    return answers or {host: ""}
+        return await results_of(lambda ip: _cons((ip, port)), await names.look_up(host))
+    return {host: ""}
 
 
 async def _cons(server: Place) -> str:

@@ -23,7 +23,7 @@ import attrs
 import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
-from coord.client.parallel import for_each
+from coord.client.parallel import for_each, results_of
 from coord.difference import first_few
 from coord.migration.copy import Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers
@@ -189,13 +189,7 @@ class Switch:
                     f"the session 0x{owner:x} owns {path}, and is not connected through the relay",
                     owner,
                 )
-        moved: dict[int, int] = {}
-
-        async def move(owner: int) -> None:
-            moved[owner] = await self._relay.move(owner)
-
-        await for_each(move, owners)
-        await self._copy.adopt(moved)
+        await self._copy.adopt(await results_of(self._relay.move, owners))
 
     async def _move_quotas(self) -> None:
         """Copy the quota znodes. The new ensemble counts the usage itself."""
