@@ -28,19 +28,12 @@ from coord.state.permissions import (
 from coord.state.record import NodeKind
 from coord.state.store import Store
 from coord.wire.errors import AuthFailed
-from coord.wire.numbers import Permission
+from coord.wire.numbers import Permission, letters_of
 from coord.wire.records import Id
 
 CHILDREN_SHOWN: Final = 100
 DATA_SHOWN: Final = 64 << 10
 IN_HEX: Final = frozenset({"czxid", "mzxid", "pzxid", "ephemeral_owner"})
-LETTERS: Final = {
-    Permission.READ: "r",
-    Permission.WRITE: "w",
-    Permission.CREATE: "c",
-    Permission.DELETE: "d",
-    Permission.ADMIN: "a",
-}
 
 
 def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
@@ -134,7 +127,7 @@ class VisibleTree:
                 for name, value in attrs.asdict(stat).items()
             },
             "acl": [
-                {"who": f"{each.id.scheme}:{each.id.id}", "may": _letters(each.perms)}
+                {"who": f"{each.id.scheme}:{each.id.id}", "may": letters_of(each.perms, "rwcda")}
                 for each in entries
             ],
             "bytes": znode.data_length_of(record),
@@ -154,10 +147,6 @@ def revision_of(record: bytes) -> str:
     """Return a token that changes when a znode is set, or deleted and created again."""
     stat = znode.stat_of(record)
     return f"{stat.czxid:x}-{stat.mzxid:x}-{stat.version}"
-
-
-def _letters(permissions: int) -> str:
-    return "".join(letter for bit, letter in LETTERS.items() if permissions & bit)
 
 
 def key_of(path: str) -> bytes:

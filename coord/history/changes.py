@@ -8,6 +8,7 @@ from coord import jute
 from coord.frozen import frozen
 from coord.state import record as znode
 from coord.state.permissions import AclList, identities_of, user_name
+from coord.wire.numbers import letters_of
 from coord.wire.records import Acl
 
 
@@ -57,12 +58,7 @@ class ZnodeVersion:
     @property
     def shown_acl(self) -> list[str]:
         """The ACL as `scheme:user:cdrwa`, without hashes."""
-        bits = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
-        return [
-            f"{each.id.scheme}:{user_name(each.id)}:"
-            + "".join(letter for letter, bit in bits.items() if each.perms & bit)
-            for each in self.acl
-        ]
+        return [f"{e.id.scheme}:{user_name(e.id)}:{letters_of(e.perms)}" for e in self.acl]
 
 
 @frozen

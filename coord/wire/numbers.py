@@ -78,6 +78,15 @@ class Permission(enum.IntFlag):
     ALL = 31
 
 
+PERMISSION_OF = {str(each.name)[0].lower(): each for each in Permission}
+"""Each permission by its initial, as zkCli.sh writes an ACL."""
+
+
+def letters_of(permissions: int, order: str = "cdrwa") -> str:
+    """Return the initials of some permissions."""
+    return "".join(letter for letter in order if permissions & PERMISSION_OF[letter])
+
+
 class EventType(enum.IntEnum):
     """What a notification reports. Source: org/apache/zookeeper/Watcher.java."""
 

@@ -14,6 +14,7 @@ from coord.client.typed import from_json
 from coord.client.znodes import parent_of
 from coord.difference import difference
 from coord.duration import seconds_of
+from coord.wire.numbers import PERMISSION_OF, letters_of
 
 BATCH: Final = 1000
 """Deletes per transaction, as in zkCli.sh."""
@@ -205,13 +206,6 @@ async def watch(shell: Shell, given: Arguments) -> None:
         shell.output.show(record(given.path, state), [text])
 
 
-LETTERS: Final = {
-    "c": Permission.CREATE,
-    "d": Permission.DELETE,
-    "r": Permission.READ,
-    "w": Permission.WRITE,
-    "a": Permission.ADMIN,
-}
 _ENTRY: Final = re.compile(r"([^:,]+):(.*?):([^:,]*)(?:,|$)")
 """An id may hold colons and commas, as a digest and a certificate's name do."""
 
@@ -221,9 +215,9 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
     entries, end = [], 0
     while end < len(text):
         found = _ENTRY.match(text, end)
-        if found is None or not found[3] or set(found[3]) - set(LETTERS):
+        if found is None or not found[3] or set(found[3]) - set(PERMISSION_OF):
             raise UsageError(f"an ACL is written scheme:id:cdrwa,…, not {text!r}")
-        permissions = Permission(sum(bit for letter, bit in LETTERS.items() if letter in found[3]))
+        permissions = Permission(sum(PERMISSION_OF[letter] for letter in set(found[3])))
         entries.append(Acl(permissions, Id(found[1], found[2])))
         end = found.end()
     return tuple(entries)
@@ -234,7 +228,7 @@ async def get_acl(shell: Shell, given: Arguments) -> None:
     """Show the ACL; -s adds the Stat."""
     path = given.path
     acl, stat = await (await shell.zk()).get_acls(path)
-    rows = [(each.id.scheme or "", each.id.id or "", _letters(each)) for each in acl]
+    rows = [(each.id.scheme or "", each.id.id or "", letters_of(each.perms)) for each in acl]
     records = [dict(zip(("scheme", "id", "permissions"), row, strict=True)) for row in rows]
     shell.output.show_with_stat({"path": path, "acl": records}, [*map(":".join, rows)], stat, given)
 
@@ -266,7 +260,3 @@ async def who_am_i(shell: Shell, _given: Arguments) -> None:
     found = await (await shell.zk()).who_am_i()
     lines = ["Auth scheme: User", *(f"{scheme}: {name}" for scheme, name in found)]
     shell.output.show([{"scheme": scheme, "user": name} for scheme, name in found], lines)
-
-
-def _letters(acl: Acl) -> str:
-    return "".join(letter for letter, bit in LETTERS.items() if acl.perms & bit)
