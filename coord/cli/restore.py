@@ -32,15 +32,11 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
     if not is_folder and moment != WantedState():
         give_up("--at and --zxid need a folder of `coord backup --follow`", WRONG)
     with progress("restore") as advance:
-
-        def tell(done: int, summary: BackupSummary) -> None:
-            advance(done, summary.records)
-
         if not is_folder:
             with source(file) as backup:
-                return restore_into(config.data_dir, backup, founding, tell, warn=warn)
+                return restore_into(config.data_dir, backup, founding, advance, warn=warn)
         try:
-            replay = restore_moment(Path(file), moment, config.data_dir, founding, tell, warn)
+            replay = restore_moment(Path(file), moment, config.data_dir, founding, advance, warn)
         except LossError as error:
             give_up(str(error), REFUSED if error.damage.is_of_backup else WRONG)
     _warn_of(replay, moment)

@@ -22,11 +22,10 @@ from coord.history.scope import ReplayScope
 from coord.state.paths import is_path
 from coord.storage.archive import ArchiveError, Trail
 from coord.storage.archive_files import ArchiveFiles, KeptBackup
-from coord.storage.backups import BackupError
+from coord.storage.backups import Advance, BackupError
 from coord.storage.rehearsal import SCRATCH
 from coord.storage.replay import WantedState
 from coord.zookeeper.export import state_in
-from coord.zookeeper.snapshots import Advance
 
 QUICK_PASSES_MAX: Final = 3
 """If the scope still grows after so many passes over the log, the next pass skips nothing."""

@@ -46,6 +46,10 @@ _SETTINGS_ROW: Final = bytes([Table.META]) + SETTINGS_KEY
 _STATE_ROW: Final = bytes([Table.META]) + STATE_KEY
 
 
+Advance = Callable[[int, int], None]
+"""Takes the progress: how much is done, and the total."""
+
+
 class BackupError(StorageError):
     """The file is not a whole backup that this release can read; the text says why."""
 

@@ -36,7 +36,7 @@ from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.passwords import Algorithms, lockout
 from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
-from coord.storage.backups import BackupSummary, read
+from coord.storage.backups import Advance, BackupSummary, read
 from coord.storage.catch_up import (
     AppliedState,
     bring_up_to_date,
@@ -74,7 +74,7 @@ def restore(
     path: Path,
     file: BinaryIO,
     founding: NewEnsemble,
-    progress: Callable[[int, BackupSummary], None],
+    progress: Advance,
     later: Callable[[TreeStore], None] | None = None,
     warn: Callable[[str], None] = lambda _sentence: None,
 ) -> BackupSummary:
@@ -98,7 +98,7 @@ def restore(
             for reading, nodes, rows in read(file):
                 target.put(nodes, rows)
                 sizes.update(*(hash_sizes(acl_of(record_in(*node))) for node in nodes))
-                progress(reading.records, reading.summary)
+                progress(reading.records, reading.summary.records)
             target.finish(reading.checkpoint)
             if later is not None:
                 with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:

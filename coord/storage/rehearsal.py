@@ -5,7 +5,7 @@ An empty file `SECONDS.rehearsed` in an archive records the last successful rehe
 """
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -13,7 +13,7 @@ from typing import BinaryIO, Final
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.operations.machine import StateMachine
 from coord.state.tree import recompute_digest
-from coord.storage.backups import BackupSummary
+from coord.storage.backups import Advance, BackupSummary
 from coord.storage.catch_up import finish_checkpoint
 from coord.storage.errors import DamagedTree
 from coord.storage.founding import NewEnsemble, restore
@@ -29,22 +29,17 @@ _ALONE: Final = NewEnsemble(
 """No replica is started, so these addresses are never used."""
 _NOTES: Final = "[0-9]" * 10 + ".rehearsed"
 
-Advance = Callable[[int, int], None]
-"""Gets the number of restored records and the total."""
-
 
 def rehearse_file(file: BinaryIO, advance: Advance) -> BackupSummary:
     """Rehearse the restore of a backup; raises what `restore` does."""
     with _data_folder() as data:
-        return restore(data, file, _ALONE, lambda done, told: advance(done, told.records))
+        return restore(data, file, _ALONE, advance)
 
 
 def rehearse_folder(folder: Path, advance: Advance) -> BackupSummary:
     """Rehearse the restore of the newest state in an archive; raises what `restore` does."""
     with _data_folder() as data:
-        return restore_moment(
-            folder, WantedState(), data, _ALONE, lambda done, told: advance(done, told.records)
-        ).summary
+        return restore_moment(folder, WantedState(), data, _ALONE, advance).summary
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from coord.operations import batch
 from coord.operations.machine import StateMachine
 from coord.storage.archive import ArchiveError, Trail
 from coord.storage.archive_files import ArchiveFiles, Damage, KeptBackup, no_whole_backup
-from coord.storage.backups import BackupError, BackupSummary, shown_digest
+from coord.storage.backups import Advance, BackupError, BackupSummary, shown_digest
 from coord.storage.catch_up import AppliedState, operations_in
 from coord.storage.founding import NewEnsemble, restore
 from coord.storage.tree import TreeStore
@@ -211,7 +211,7 @@ def restore_moment(
     moment: WantedState,
     data: Path,
     founding: NewEnsemble,
-    progress: Callable[[int, BackupSummary], None],
+    progress: Advance,
     warn: Callable[[str], None] = lambda _sentence: None,
 ) -> Replay:
     """Found an ensemble in `data` from a moment of an archive; raises StorageError and OSError.

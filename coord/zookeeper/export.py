@@ -15,12 +15,12 @@ from coord.state.paths import ROOT, child_of
 from coord.state.permissions import READ_ACL
 from coord.state.record import KIND_AT, NodeKind
 from coord.state.tree import DataTree
-from coord.storage.backups import read
+from coord.storage.backups import Advance, read
 from coord.storage.mapped import releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.snapshots import SnapshotWriter
 from coord.storage.tree import TreeStore
-from coord.zookeeper.snapshots import HEAD, STORED_STAT, Advance
+from coord.zookeeper.snapshots import HEAD, STORED_STAT
 from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER
 
 _TOLD_EVERY: Final = 1000

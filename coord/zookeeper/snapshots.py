@@ -22,6 +22,7 @@ from zlib import error as deflate_error
 from coord import jute
 from coord.state.permissions import AclList
 from coord.state.record import OPEN_ACL
+from coord.storage.backups import Advance
 from coord.zookeeper import snappy
 from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import SEALED_ACL, StoredZnode, ZnodeTree, stored_acl
@@ -39,8 +40,6 @@ _LENGTH_MAX: Final = 256 << 20
 _TOLD_EVERY: Final = 10_000
 _OPEN: Final = -1
 """The number by which a snapshot names the ACL world:anyone."""
-Advance = Callable[[int, int], None]
-"""Takes the progress: how much is done, and the total."""
 
 
 class _SnapshotStream:
