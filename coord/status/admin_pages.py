@@ -94,7 +94,7 @@ def _command(word: str, status: Status) -> Fields:
     name = ALIASES.get(word, word)
     if name not in COMMANDS:
         return {"command": word, "error": f"Unknown command: {word}"}
-    if status.mode == "looking" and name not in _WITHOUT_LEADER:
+    if status.mode == "looking" and COMMANDS[name] not in _WITHOUT_LEADER.values():
         return {"command": name, "error": NOT_SERVING.strip()}
     return {**COMMANDS[name](status), "command": name, "error": None}
 
@@ -261,46 +261,30 @@ def _watch_summary(status: Status) -> Fields:
 
 
 _WITHOUT_LEADER: Final[dict[str, Callable[[Status], Fields]]] = {
-    "configuration": _configuration,
-    "connection_stat_reset": lambda _status: {},
-    "environment": _environment,
-    "leader": _leader,
-    "monitor": lambda status: dict(figures(status)),
+    "configuration conf config": _configuration,
+    "connection_stat_reset crst": lambda _status: {},
+    "environment envi env": _environment,
+    "leader lead": _leader,
+    "monitor mntr": lambda status: dict(figures(status)),
     "ruok": lambda _status: {},
-    "stat_reset": lambda _status: {},
+    "stat_reset srst": lambda _status: {},
     "zabstate": _zabstate,
 }
-COMMANDS: Final[dict[str, Callable[[Status], Fields]]] = {
+_BY_NAMES: Final[dict[str, Callable[[Status], Fields]]] = {
     **_WITHOUT_LEADER,
-    "connections": _connections,
+    "connections cons": _connections,
     "dirs": _dirs,
     "dump": _dump,
     "hash": _hash,
-    "is_read_only": lambda status: {"read_only": status.mode == "read-only"},
-    "observers": _observers,
-    "server_stats": _server_stats,
-    "stats": lambda status: _server_stats(status) | _connections(status),
+    "is_read_only isro": lambda status: {"read_only": status.mode == "read-only"},
+    "observers obsr": _observers,
+    "server_stats srvr": _server_stats,
+    "stats stat": lambda status: _server_stats(status) | _connections(status),
     "voting_view": _voting_view,
-    "watch_summary": _watch_summary,
-    "watches": _watches,
-    "watches_by_path": _watches_by_path,
+    "watch_summary wchs": _watch_summary,
+    "watches wchc": _watches,
+    "watches_by_path wchp": _watches_by_path,
 }
-ALIASES: Final = {
-    "conf": "configuration",
-    "config": "configuration",
-    "cons": "connections",
-    "crst": "connection_stat_reset",
-    "envi": "environment",
-    "env": "environment",
-    "isro": "is_read_only",
-    "lead": "leader",
-    "mntr": "monitor",
-    "obsr": "observers",
-    "srst": "stat_reset",
-    "srvr": "server_stats",
-    "stat": "stats",
-    "wchc": "watches",
-    "wchp": "watches_by_path",
-    "wchs": "watch_summary",
-}
-"""The four-letter words, and ZooKeeper's other short names."""
+"""Each key has a command's name, then its four-letter word and ZooKeeper's other short names."""
+COMMANDS: Final = {names.split()[0]: command for names, command in _BY_NAMES.items()}
+ALIASES: Final = {alias: names.split()[0] for names in _BY_NAMES for alias in names.split()[1:]}
