@@ -2,6 +2,7 @@
 
 import ctypes
 import errno
+import json
 import os
 import shutil
 import signal
@@ -47,6 +48,7 @@ CONSOLE_PORT_OFFSET = 1000
 _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 _PR_SET_PDEATHSIG = 1
 _ENDING = (signal.SIGINT, signal.SIGTERM)
+_quoted = partial(json.dumps, ensure_ascii=False)  # TOML quotes a string as JSON does
 
 
 @click.command(context_settings=BEFORE_COMMAND)
@@ -296,11 +298,6 @@ def _serves(place: Address) -> bool:
         return monitor(place.host, place.port).get("coord_serving") == "1"
     except OSError:
         return False
-
-
-def _quoted(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{escaped}"'
 
 
 @contextmanager

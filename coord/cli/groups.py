@@ -11,8 +11,8 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from typing import IO, Self
+from contextlib import AbstractContextManager, suppress
+from typing import IO
 
 import trio
 
@@ -34,7 +34,7 @@ def _give_terminal(group: int) -> None:
     signal.signal(signal.SIGTTOU, before)
 
 
-class GroupChild:
+class GroupChild(AbstractContextManager["GroupChild"]):
     """A running child. As a context manager, it takes the terminal back at the end."""
 
     def __init__(
@@ -60,9 +60,6 @@ class GroupChild:
         if self._has_terminal:
             _give_terminal(self.group)
             self.signal(signal.SIGCONT)  # it may have been stopped for using the terminal too early
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_exception: object) -> None:
         if self._has_terminal:

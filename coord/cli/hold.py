@@ -6,9 +6,9 @@ command before then. The exit status is the command's own, unless the hold was r
 
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import IO, Final, Literal, Self
+from typing import IO, Final, Literal
 
 import attrs
 import trio
@@ -35,7 +35,7 @@ _LOSSES: Final = {0: None, 1: "no server confirmed in time that it is held"}
 """Maps the guardian's exit status to the reason why the hold counts as lost."""
 
 
-class GuardianProcess:
+class GuardianProcess(AbstractContextManager["GuardianProcess"]):
     """Starts a guardian and talks to it. As a context manager, it dismisses the guardian."""
 
     def __init__(self, grace_s: float = 0.0) -> None:
@@ -49,9 +49,6 @@ class GuardianProcess:
         )
         assert self._process.stdin is not None
         self._input: IO[bytes] = self._process.stdin
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_exception: object) -> None:
         self.finish()

@@ -16,9 +16,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from queue import Empty, SimpleQueue
-from typing import IO, Any, Final, Self
+from typing import IO, Any, Final
 
 from coord.cli.guardian import KILL, Guardian
 
@@ -86,7 +86,7 @@ def signal_job(pid: int, number: int) -> None:
         _kernel.CloseHandle(job)
 
 
-class JobChild:
+class JobChild(AbstractContextManager["JobChild"]):
     """The counterpart of `GroupChild`. As a context manager, it kills a child that still runs."""
 
     def __init__(
@@ -110,9 +110,6 @@ class JobChild:
             self._process.kill()
             self._process.wait()
             raise
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_exception: object) -> None:
         if self._job is not None:
