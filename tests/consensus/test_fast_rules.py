@@ -251,3 +251,41 @@ def test_a_leader_whose_disk_is_far_behind_opens_no_window():
     one.disk_works = True
     one.wait(200, one.peers)
     assert one.node.window == 1
+
+
+@pytest.mark.parametrize("answer", [m.Vote, m.FinalWord])
+def test_a_vote_and_a_final_word_leave_only_when_they_are_durable(answer):
+    one = voter()
+    one.disk_works = False
+    closing = m.CloseWindow(FIRST, 1, prefix(one.last))
+    one.hear(2, m.Offer(FIRST, 1, b"write") if answer is m.Vote else closing)
+    assert not one.take(answer)
+    one.disk_works = True
+    one.run()
+    assert one.take(answer)
+
+
+def test_a_voter_counts_its_own_vote_only_when_it_is_durable():
+    one = voter()
+    one.disk_works = False
+    (offered,) = entries_after(one.first, FIRST, b"write")
+    one.hear(3, m.Offer(FIRST, 1, offered.payload))
+    for peer in one.peers:
+        one.hear(peer, m.Vote(FIRST, 1, peer, (prefix(one.first), prefix(offered))))
+    assert one.applied == [one.first]
+    one.disk_works = True
+    one.run()
+    assert one.applied == [one.first, offered]
+
+
+def test_a_voter_that_has_lost_a_vote_says_so_and_votes_only_in_a_later_window():
+    one = voter()
+    one.hear(3, m.Offer(FIRST, 1, b"lost"))
+    one.disk.entries.pop()
+    one.restart()
+    open_window(one, 1)
+    assert not one.node.window
+    one.hear(2, m.CloseWindow(FIRST, 1, prefix(one.last)))
+    assert [word.are_all for _, word in one.take(m.FinalWord)] == [False]
+    open_window(one, 2)
+    assert one.node.window == 2

@@ -216,3 +216,16 @@ def test_a_replica_asks_for_its_lost_entries_until_it_has_them():
     for _ in range(2):
         one.wait(2 * one.settings.heartbeat_ms)
         assert [peer for peer, _ in one.take(m.Lost)] == [2, 3]
+
+
+@pytest.mark.parametrize(("leaders_commit", "has_left"), [(3, True), (4, False)])
+def test_a_removal_ends_a_replica_only_when_it_has_caught_up(leaders_commit, has_left):
+    """A later entry may add it again."""
+    one = ScriptedNode()
+    one.heartbeat()
+    without = attrs.evolve(one.configuration, members=one.configuration.members[1:])
+    joint = without.after(one.configuration, 2)
+    for each in joint, without.after(joint, 3):
+        entry = make_entry(position_after(one.last), FIRST, EntryKind.CONFIGURATION, each.encode())
+        one.hear(2, m.Propose(FIRST, 1, prefix(one.last), leaders_commit, (entry,)))
+    assert (one.node.has_stable_members, one.node.has_left) == (True, has_left)

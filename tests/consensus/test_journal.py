@@ -367,3 +367,11 @@ def test_an_epoch_is_adopted_only_once(bench):
     bench.lead(1 << 16, 2)
     with pytest.raises(BrokenInvariant, match="J2"):
         bench.journal.adopt(1 << 16, (), 1)
+
+
+def test_a_truncated_configuration_gives_way_to_its_predecessor_and_not_to_an_older_one():
+    second = attrs.evolve(CONFIGURATION, settings=b"2nd").after(CONFIGURATION, 3)
+    third = attrs.evolve(CONFIGURATION, settings=b"3rd").after(second, 5)
+    known = ConfigurationLog([CONFIGURATION, third], commit_index=4)
+    known.truncate(after=4, commit_index=4)
+    assert (known.newest.settings, known.newest_index) == (b"2nd", 3)

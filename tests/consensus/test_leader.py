@@ -264,3 +264,30 @@ def test_a_members_new_disk_is_heard_while_a_change_counts_both_of_its_disks():
     one.run()
     one.hear(2, m.Ack(one.node.epoch, 99, index, index))
     assert (one.node.peers[0].disk_id, one.node.peers[0].stored) == (99, index)
+
+
+def test_a_removed_member_stays_known_until_the_final_entry_is_committed():
+    one = ScriptedNode().lead()
+    wanted = attrs.evolve(one.configuration, members=one.configuration.members[:2])
+    joint = one.node.change(wanted)
+    for committed, others in (joint, (2, 3)), (joint + 1, (2,)):
+        one.acknowledge(2, committed)
+        assert (one.node.commit_index, one.node.others) == (committed, others)
+
+
+def test_each_hand_over_goes_to_its_own_heir_or_to_any_voter():
+    one = ScriptedNode().lead()
+    asked = []
+    for heir in 3, 0, 3, 2:
+        one.node.resign(heir)
+        one.wait(2200, one.peers)
+        asked.append({peer for peer, _ in one.take(m.TimeoutNow)})
+    assert asked == [{3}, {2}, {3}, {2}]
+
+
+def test_another_heir_replaces_that_of_a_hand_over_in_progress():
+    one = ScriptedNode().lead()
+    for heir in 3, 2:
+        one.node.resign(heir)
+        one.run()
+        assert [peer for peer, _ in one.take(m.TimeoutNow)] == [heir]

@@ -101,6 +101,11 @@ def test_a_member_that_names_no_client_port_keeps_its_own_and_its_disk():
     assert member == attrs.evolve(THREE.member(2), peer_address="h:1")
 
 
+def test_a_voter_with_a_new_disk_gets_its_vote_back_only_by_a_line_that_says_so():
+    lines = ("server.2=h:1:2;3", "server.2.disk=new")
+    assert [changed(line, disks={2: 7}).member(2).disk_id for line in lines] == [102, 7]
+
+
 def test_only_a_complete_list_may_share_a_client_address():
     request = ReconfigRequest(None, None, "server.1=a:1:2;c:3,server.2=b:1:2;c:3", -1)
     members = next_configuration(THREE, request, {}).members

@@ -388,8 +388,10 @@ def test_a_parent_is_written_once_for_all_creates_and_deletes_in_a_row(is_multi)
     assert shell.run("ls /a").split()[-1] == "s0000000199"
 
 
-def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole():
-    shell = owning(0)
+@pytest.mark.parametrize("fails", [True, False])
+def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole(fails):
+    """Not before format level 8: replicas of an older release would apply it."""
+    shell = owning(0, SMALL, SETTINGS if fails else OLDER)
     count = CHANGED_BYTES_MAX // 10**6 + 2
     shell.entry([f"create /a/0 {'x' * 10**6}"])
     tree, record = DataTree(shell.store), shell.store.get(b"/a/0")
@@ -397,8 +399,8 @@ def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole():
         shell.run(f"create /a/{n}")
         tree.store.put(b"/a/%d" % n, record)
     answer = shell.run("multi " + " + ".join(f"delete /a/{n}" for n in range(count)))
-    assert answer.endswith("0 | 0 | -5")
-    assert shell.run("stat /a num_children") == str(count)
+    assert answer.endswith("0 | 0 | -5") == fails
+    assert shell.run("stat /a num_children") == str(count if fails else 0)
 
 
 def test_a_look_for_what_has_lived_too_long_passes_emptied_containers_by():

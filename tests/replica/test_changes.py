@@ -503,3 +503,13 @@ def test_members_that_name_the_same_address_are_not_moved_to_it(ensemble):
         leader.changes.placed(member, MemberAddresses("shared:1", ""))
     ensemble.run(2000)
     assert leader.node.configuration == before
+
+
+def test_a_member_has_caught_up_only_once_it_has_stored_the_newest_configuration():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    changes._note_disks(one.now_ms)
+    index = one.node.change(attrs.evolve(one.configuration, settings=b"newest"))
+    for peer, disks in (2, {2: 2}), (3, {2: 2, 3: 3}):
+        one.acknowledge(peer, index)
+        assert changes._disks() == disks

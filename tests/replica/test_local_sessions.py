@@ -261,3 +261,16 @@ def test_writes_are_withdrawn_only_on_the_connection_where_a_local_session_began
     connection = client.connection
     connection.session_id, connection.attachment = LOCAL_IDS.start + 1, attachment
     assert is_withdrawn(InFlightRequest(connection, 1, OpCode.CREATE, 0, 0)) is expected
+
+
+def test_it_does_not_end_while_its_replica_has_no_lease(local):
+    """Its client could not have resumed it then."""
+    client = local.client()
+    session_id = greeted(client)
+    left(client)
+    for _ in range(2):
+        local.pass_time(1000, is_led=True)
+    for _ in range(60):
+        local.pass_time(100)
+    local.pass_time(100, is_led=True)
+    assert session_id in local.clients.admission.local

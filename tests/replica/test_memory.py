@@ -91,13 +91,14 @@ def test_the_watches_of_a_closed_connection_go_while_others_are_served(served, c
     assert served.watches.path_count == 0
 
 
+@pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
 @pytest.mark.parametrize("count", [5, 2000], ids=["at once", "in slices"])
 def test_who_cannot_set_its_watches_again_is_closed_for_clients_ignore_that_error(
-    served, client, count
+    served, client, count, opcode
 ):
     served.watches.add(client.connection, bytes(BUDGET_BYTES - 500), 1)
     paths = tuple(f"/{number}" for number in range(count))
-    client.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, (), paths, ()), xid=-8)
+    client.send(opcode, r.SetWatches2Request(0, (), paths, (), (), ()), xid=-8)
     assert client.replies() == [(-8, -125, b"")]
     assert client.is_cut
 
@@ -243,3 +244,19 @@ def test_a_closed_or_cut_connection_keeps_no_request_and_no_reply(served, client
         assert not served.clients.back_pressure.are_due
         assert connection.caller.watcher is None, "a cycle would wait for the garbage collector"
     assert (len(connection.queue), len(connection.parked), client.xids()) == (0, 0, [])
+
+
+@pytest.mark.parametrize(("silent_ms", "is_cut"), [(STEP_MS, False), (STEP_MS + 1, True)])
+def test_a_long_request_has_its_time_anew_once_its_client_is_read_again(served, silent_ms, is_cut):
+    late, *clients = (served.attached() for _ in range(FITTING + 1))
+    for client in clients:
+        client.create("/unanswered")
+        served.clients.received(client.connection, LONG[:100])
+        client.connection.stop()
+        served.clients.back_pressure.check(client.connection)
+    served.clients.received(late.connection, LONG[:100])
+    pass_time(served, ARRIVAL_MS + 1)
+    clients[0].connection.lift_stop()
+    served.clients.go_on()
+    pass_time(served, silent_ms)
+    assert clients[0].is_cut == is_cut

@@ -136,7 +136,8 @@ def test_the_list_is_that_of_one_moment_and_what_changes_after_it_is_heard_behin
     assert reply.stat.num_children == MANY
 
 
-def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_again(served):
+@pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
+def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_again(served, opcode):
     """Clients with many watches send them in parts, and go by the newest zxid that they heard."""
     none = [f"/{'long' * 20}{number}" for number in range(1000)]
     lists = ((), none, ()), (["/wide"], (), ())
@@ -146,7 +147,8 @@ def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_aga
     for parts in (lists[:1], lists):
         client = served.attached()
         for part in parts:
-            client.send(OpCode.SET_WATCHES, r.SetWatchesRequest(since, *part), xid=-8)
+            # setWatches ignores the two further lists
+            client.send(opcode, r.SetWatches2Request(since, *part, (), ()), xid=-8)
         finish(served)
         zxids = [unpack_from(">iq", frame) for frame in client.received_frames()]
         since = max(since, zxids[0][1])
