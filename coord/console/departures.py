@@ -33,7 +33,7 @@ class HoldDates:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._machine = machine = replica.machine
-        replica.clients.deletions.clear()
+        replica.replies.deletions.clear()
         self._departures: dict[bytes, list[Departure]] = {}
         """By parent; the parent with the newest departure comes last."""
         self._horizon = machine.zxid, machine.time_ms
@@ -41,7 +41,7 @@ class HoldDates:
 
     def collect(self) -> float:
         """Move the departures out of the ring buffer. Return the seconds until the next call."""
-        machine, deletions = self._replica.machine, self._replica.clients.deletions
+        machine, deletions = self._replica.machine, self._replica.replies.deletions
         if machine is not self._machine or self._replica.reload.is_needed:
             self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)
             deletions.clear()

@@ -1,4 +1,6 @@
-"""Serves the clients of one replica: takes their requests, and sends replies and watch events.
+"""Takes the requests of one replica's clients: answers the reads, and passes the writes on.
+
+`replies` answers a write once it is applied, and sends the watch events.
 
 Rules (the code refers to their numbers):
 
@@ -17,7 +19,6 @@ Rules (the code refers to their numbers):
    session's connection, and resuming raises that number.
 """
 
-from collections import deque
 from collections.abc import Callable
 from struct import Struct
 from typing import Final
@@ -26,11 +27,10 @@ from librt.strings import read_i32_be
 
 from coord import jute
 from coord.operations.batch import encode_operation
-from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
 from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
-from coord.replica.admission import ATTACH, Admission, answer_read_only
+from coord.replica.admission import Admission, answer_read_only
 from coord.replica.audit import Audit, entries
 from coord.replica.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.connections import Connection, InFlightRequest, SessionActivity, host_of
@@ -47,17 +47,14 @@ from coord.state.genesis import CONFIG_PATH
 from coord.wire.connection import Command, ServerEvent
 from coord.wire.errors import DISK_FULL_ZXID, QuotaExceeded, ZooKeeperError
 from coord.wire.frames import FrameError, encode_reply
-from coord.wire.numbers import EventType
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
 from coord.wire.requests import GetDataRequest, SaslReply
 
 # Plain numbers: compiled code compares them without a look-up.
-SESSION_MOVED: Final = -118
 MARSHALLING_ERROR: Final = -5
 UNIMPLEMENTED: Final = -6
 AUTH_REQUIRED: Final = -124
-NODE_DELETED: Final = int(EventType.NODE_DELETED)
 PING: Final = int(OpCode.PING)
 SYNC: Final = int(OpCode.SYNC)
 RECONFIG: Final = int(OpCode.RECONFIG)
@@ -85,8 +82,8 @@ CHECKS_PER_MS: Final = 20
 """Connections checked for timeouts per ms: with very many of them, not every tick checks."""
 
 
-class Clients(Audience):
-    """The client connections of one replica. The state machine tells it what each write did.
+class Clients:
+    """The client connections of one replica, and their requests.
 
     `admission` gives a connection its session, `back_pressure` decides when a request must wait,
     and `memory` and `long_requests` bound what all connections hold together.
@@ -127,15 +124,12 @@ class Clients(Audience):
         self.long_requests = LongRequests(origin, refusals)
         self.commands = CommandQueue(self.back_pressure.sliced)
         self.pending_changes = PendingChanges()
-        self._closing: dict[int, tuple[InFlightRequest, int]] = {}
+        self.closing: dict[int, tuple[InFlightRequest, int]] = {}
         """By session: a closeSession and its error code, until the last ephemeral znode is gone."""
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
         self.latency = Latency()
-        self.deletions: deque[tuple[bytes, int, int]] = deque(maxlen=limits.deletions_kept)
-        """Path, zxid and time of the newest deletes, which tell when a lock changed hands."""
-        self._keeps_deletions = limits.deletions_kept > 0
         self._received_count = self._sent_count = 0
         """Requests and replies of closed connections, and from before a reset of the counts."""
 
@@ -158,9 +152,9 @@ class Clients(Audience):
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault)
         connection.let_go()
-        closing = self._closing.get(connection.session_id)
+        closing = self.closing.get(connection.session_id)
         if closing is not None and closing[0].connection is connection:
-            del self._closing[connection.session_id]
+            del self.closing[connection.session_id]
         self.admission.closed(connection, self.machine)
         self.back_pressure.waiting.pop(connection, None)
         self.watches.drop(connection)
@@ -291,7 +285,7 @@ class Clients(Audience):
                 request.reply = encode_reply(xid, DISK_FULL_ZXID, QuotaExceeded.code)
                 connection.add(request)
                 if len(queue) == 1:
-                    self._drain(connection, self.machine.zxid)
+                    self.drain(connection, self.machine.zxid)
                 return
             if connection.is_local and wants_owner(opcode, frame):
                 self.admission.local.upgrade(connection)
@@ -306,7 +300,7 @@ class Clients(Audience):
         connection.add(request)
         if connection.is_local and opcode == CLOSE_SESSION:
             self.admission.local.end(connection.session_id)
-            self._answer(request, 0)
+            self.answer(request, 0)
             return
         if self._audit is not None:
             request.audited = frame
@@ -319,7 +313,7 @@ class Clients(Audience):
             body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
             connection.add(request)
-            self._answer(request, error.code)
+            self.answer(request, error.code)
             return
         connection.add_sync(request)
         if opcode == SYNC:
@@ -368,14 +362,15 @@ class Clients(Audience):
         else:
             connection.write(encode_reply(xid, self.machine.zxid, code), 1)
 
-    def _answer(self, request: InFlightRequest, error: int) -> None:
+    def answer(self, request: InFlightRequest, error: int) -> None:
         """Answer a queued request with an empty body, as soon as it is first in its queue."""
         request.answer = error, b""
-        self._drain(request.connection, self.machine.zxid)
+        self.drain(request.connection, self.machine.zxid)
 
-    def _drain(self, connection: Connection, zxid: int) -> None:
+    def drain(self, connection: Connection, zxid: int) -> None:
         """Send the replies at the head of the queue, and answer the reads behind them."""
-        while (read := connection.next_read(zxid)) is not None:
+        while connection.send_replies(zxid):
+            read = connection.take_read()
             if not self.back_pressure.may_read(connection, self.now_ms) and connection.park_reads():
                 self.back_pressure.park(connection, read)
                 return
@@ -418,7 +413,7 @@ class Clients(Audience):
         is_reconfigured = not error and request.opcode == RECONFIG
         if is_reconfigured:
             body = self._whole_answer(connection, GET_DATA, READ_CONFIGURATION)
-        self._log_audit(request, self.machine.zxid, error, body)
+        self.log_audit(request, self.machine.zxid, error, body)
         # Curator expects the event of a reconfig well before the reply, so the reply is delayed.
         # A replica that was removed answers at once: it is about to end.
         if is_reconfigured and b"server.%d=" % self.origin.replica in body:
@@ -430,7 +425,7 @@ class Clients(Audience):
         connection = request.connection
         if not connection.close_when_sent:
             connection.answer_sync(request, error, body)
-            self._drain(connection, self.machine.zxid)
+            self.drain(connection, self.machine.zxid)
             self._begin_parked(connection)
 
     def answer_commands(self, answer: Callable[[str], bytes | Slices]) -> None:
@@ -496,70 +491,8 @@ class Clients(Audience):
             self._received_count += received
             self._sent_count += sent
 
-    # ------------------------------------------------- what applied operations mean (Audience)
-
-    def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
-        """Notify the clients that watch a znode and may read it."""
-        if event == NODE_DELETED and self._keeps_deletions:
-            self.deletions.append((path, zxid, self.machine.time_ms))
-        if self.watches.count and (groups := self.watches.trigger(event, path)):
-            self.back_pressure.fan_out.tell(groups, event, path, zxid, acl)
-
-    def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
-        """Log that a path is over its quota, or that a write was refused for it."""
-        shown = path.decode(errors="replace")
-        line = f"{shown} is over its quota of {limit} {what}"
-        if is_refused:
-            line = f"{shown} has its quota of {limit} {what}: more are refused"
-        self.refusal_log.note(line)
-
-    def ended(self, session_id: int) -> None:
-        """Cut the connection of a session that has expired, or was closed elsewhere."""
-        self.activity.ended.add(session_id)
-        connection = self.activity.connections.pop(session_id, None)
-        if connection is not None and not connection.ending:
-            connection.abort()
-
-    def swept(self, session_id: int) -> None:
-        """Answer a closeSession: the last ephemeral znode of its session is gone."""
-        closing = self._closing.pop(session_id, None)
-        if closing is not None:
-            self._answer(*closing)
-
-    def session_attached(self, session_id: int, attachment: int) -> None:
-        """Cut the older connection of a session that has a new attachment."""
-        self.admission.local.end(session_id)
-        self.activity.attach(session_id, attachment)
-
-    def write_applied(
-        self, replica: int, start: int, number: int, zxid: int, error: int, body: bytes
-    ) -> None:
-        """Reply to an applied write, if a client of this replica sent it (rule 2)."""
-        origin = self.origin
-        if replica != origin.replica or start < origin.start:
-            return
-        request = origin.resolve(start, number)
-        if request is None:
-            return
-        if request.audited is not None:
-            self._log_audit(request, zxid, error, body)
-        connection = request.connection
-        if connection.close_when_sent:
-            self.admission.applied_too_late(request, error, body, self.machine)
-        elif request.opcode == ATTACH:
-            if self.admission.attach_applied(connection, zxid, error, body, self.now_ms):
-                self.received(connection, b"")
-        elif error == SESSION_MOVED:
-            connection.abort()
-        elif request.opcode == CLOSE_SESSION and connection.session_id in self.machine.ending:
-            self._closing[connection.session_id] = request, error
-        else:
-            request.reply = encode_reply(request.xid, zxid, error, body)
-            self.latency.add(self.now_ms - request.since_ms)
-            if connection.queue[0] is request:
-                self._drain(connection, zxid)
-
-    def _log_audit(self, request: InFlightRequest, zxid: int, error: int, body: bytes) -> None:
+    def log_audit(self, request: InFlightRequest, zxid: int, error: int, body: bytes) -> None:
+        """Write the outcome of a request to the audit log, if it belongs there."""
         if request.audited is not None and self._audit is not None:
             connection = request.connection
             outcome = zxid, error, body

@@ -200,8 +200,8 @@ class Connection(Outbox):
         request.answer = error, body
         self.sync = None
 
-    def next_read(self, zxid: int) -> bytes | None:
-        """Send the known replies at the head of the queue; remove and return a read behind them.
+    def send_replies(self, zxid: int) -> bool:
+        """Send the known replies at the head of the queue; return whether a read is first then.
 
         `zxid` is that of the present state.
         """
@@ -209,9 +209,7 @@ class Connection(Outbox):
         while queue:
             item = queue[0]
             if isinstance(item, bytes):
-                queue.popleft()
-                self.queue_bytes -= len(item)
-                return item
+                return True
             if item.answer is not None:
                 error, body = item.answer
                 item.reply = encode_reply(item.xid, zxid, error, body)
@@ -223,7 +221,13 @@ class Connection(Outbox):
             self.write(item.reply, 1)
             if item.opcode == CLOSE_SESSION:
                 self.finish()
-        return None
+        return False
+
+    def take_read(self) -> bytes:
+        """Remove and return the read that is first in the queue."""
+        frame = cast("bytes", self.queue.popleft())
+        self.queue_bytes -= len(frame)
+        return frame
 
     def pause(self) -> None:
         """Stop reading from the socket."""

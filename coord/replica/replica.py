@@ -3,8 +3,8 @@
 The *driver*, the code that does the I/O, calls `take_time`, passes the input that has arrived, and
 calls `round`. Without input it does so at `due_ms`. The round does all that follows from the input:
 
-    bytes -> Clients -> Origin -> WritePath -> (Forward -> the leader's WritePath ->) Node.propose
-          -> persist, send -> committed -> StateMachine.apply -> Clients -> bytes
+    bytes -> Clients -> Origin -> WritePath -> (Forward ->) the leader's ProposalQueue
+          -> Node.propose -> persist, send -> committed -> StateMachine.apply -> Replies -> bytes
 
 Rules:
 
@@ -57,6 +57,7 @@ from coord.replica.messages import (
     encode,
 )
 from coord.replica.origin import Origin
+from coord.replica.replies import Replies
 from coord.replica.sessions import SessionTracker
 from coord.replica.silence import SilenceWatch
 from coord.replica.transfers import SnapshotStore, Transfers
@@ -72,9 +73,9 @@ TICK_MS_MIN: Final = 5
 class Replica:
     """Builds the parts of a replica, and passes messages, entries and time between them.
 
-    `clients` put writes into `origin`, `writes` takes them to `node`, and `machine` applies what
-    `node` commits. `links` and `transfers` reach the peers, `sessions` renews `lease`, and
-    `changes` alters the membership.
+    `clients` put writes into `origin`, `writes` takes them to `node`, `machine` applies what `node`
+    commits, and `replies` tells the clients. `links` and `transfers` reach the peers, `sessions`
+    renews `lease`, and `changes` alters the membership.
     """
 
     def __init__(
@@ -110,6 +111,7 @@ class Replica:
             warn=driver.warn,
             audit=settings.audit,
         )
+        self.replies = Replies(clients, settings.limits.deletions_kept)
         self.node = node = _node_of(settings.node, recovered, draw, driver.now_ms())
         self.links = links = Links(node, driver.complain)
         self._silence = SilenceWatch(node, links, settings.node.election_ms)
@@ -143,7 +145,7 @@ class Replica:
 
     def _receivers_by_type(self) -> dict[type, Callable[[int, Any], None]]:
         return {
-            Forward: self.writes.forwarded,
+            Forward: self.writes.proposals.forwarded,
             Report: self._reported,
             Echo: self._echoed,
             BarrierRequest: self._barrier_asked,
@@ -389,11 +391,11 @@ class Replica:
         machine, origin = self.machine, self.origin
         if entry.kind == EntryKind.OPERATIONS:
             first, zxid = origin.first_pending, machine.zxid
-            machine.apply(entry.payload, self.clients)
+            machine.apply(entry.payload, self.replies)
             self.writes.answered(machine.zxid - zxid, origin.first_pending - first, self.now_ms)
         elif entry.kind == EntryKind.CONFIGURATION:
             self.configuration = entry.payload
-            machine.configure(entry.payload, 0, self.clients)
+            machine.configure(entry.payload, 0, self.replies)
         self.applied = position_after(entry)
         self.writes.peer_latency.committed(entry.index, self.now_ms, len(entry.payload))
         self._driver.applied(entry.index, len(entry.payload))

@@ -1,7 +1,8 @@
 """Carries writes from their *origin*, the client's replica, into entries of the log, in batches.
 
-A follower forwards its writes to the leader, and the leader makes one entry of all that wait there.
-During a *window* of the fast path, each replica *offers* its writes straight to all voters instead.
+A follower forwards its writes to the leader, and the leader makes one entry of all that wait there
+(`proposals`). During a *window* of the fast path, each replica *offers* its writes straight to all
+voters instead.
 
 Group commit decides when the waiting writes are enough, since every entry costs all replicas CPU
 time. Clients usually write again within 2 ms of a reply. A replica that sent each write on at once
@@ -19,15 +20,14 @@ would split its clients into two groups that take turns, and double the number o
    each would wait for another client's flush, and then for its own.
 """
 
-from collections import deque
 from typing import Final
 
 from coord.consensus.node import Node
-from coord.operations.batch import count_in, encode_entry, is_bundle
 from coord.replica.driver import Driver
 from coord.replica.links import Links
-from coord.replica.messages import Forward, PeerMessageError, encode
-from coord.replica.origin import BYTES_MAX, OPERATIONS_MAX, Origin
+from coord.replica.messages import Forward, encode
+from coord.replica.origin import Origin
+from coord.replica.proposals import ProposalQueue
 from coord.replica.sessions import SessionTracker
 
 PATIENCE_MS: Final = 3
@@ -50,9 +50,6 @@ FARTHER_MS: Final = 0.1
 answers. A busy machine answers late too, and overlapping entries would make it busier."""
 SMALL_BYTES: Final = 16 << 10
 """Larger entries are slow by themselves, and say nothing about the distance."""
-WAITING_BYTES_MAX: Final = 256 << 20
-"""The leader drops bundles beyond this, and their origins send them again. Each origin bounds its
-pending writes, so this many means that commits are stuck."""
 
 
 class WritePath:
@@ -66,7 +63,7 @@ class WritePath:
         self._links = links
         self._sessions = sessions
         self._driver = driver
-        self._proposals = ProposalQueue()
+        self.proposals = ProposalQueue()
         self.group_commit = GroupCommit()
         self.peer_latency = PeerLatency()
         self._leader = 0
@@ -85,7 +82,7 @@ class WritePath:
     def led_by(self, leader: int) -> None:
         """Take a new leader, or 0. The origins of the writes that wait here send them again."""
         self._leader = leader
-        self._proposals.clear()
+        self.proposals.clear(leads=leader == self._origin.replica)
 
     def go_on(self, now_ms: int, applied_index: int) -> None:
         """Send on the waiting writes if they are enough."""
@@ -99,7 +96,7 @@ class WritePath:
             if origin.unsent and not self._window:
                 self._forward(leader, now_ms, applied_index)
             return
-        while (waiting := self._proposals.operations + origin.unsent) and node.can_propose:
+        while (waiting := self.proposals.operations + origin.unsent) and node.can_propose:
             if not self._are_enough(waiting, now_ms, applied_index):
                 return
             flushed = max(node.commit_index, node.durable_index)
@@ -107,31 +104,11 @@ class WritePath:
                 return  # the disk cannot start another flush yet, so let more writes join the entry
             node.propose(self._take_entry(self._driver.wall_ms()))
 
-    def _offer(self, leader: int, now_ms: int, applied_index: int) -> None:
-        """Offer the waiting writes to all voters, as long as there is a window and a lease.
-
-        The reply to a write tells a client that its session lives, as the reply to a ping does. An
-        offer bypasses the leader, so only the lease, the leader's promise not to expire sessions
-        yet, makes that true. The clock is read afresh, because the process may have stalled.
-        """
-        node, origin = self._node, self._origin
-        has_lease = leader == origin.replica or self._sessions.has_lease(self._driver.now_ms())
-        window = node.window if has_lease else 0
-        if window != self._window:
-            # The path changes. Send all pending writes again, or later ones could overtake them.
-            origin.send_again()
-            self._forward_now = True
-            self._window = window
-        while window and node.can_offer and (waiting := self._proposals.operations + origin.unsent):
-            if not self._are_enough(waiting, now_ms, applied_index):
-                return
-            node.offer(self._take_entry(self._sessions.leaders_time_ms(now_ms)))
-
     def _take_entry(self, time_ms: int) -> bytes:
         if (bundle := self._origin.take_bundle()) is not None:
-            self._proposals.add(bundle)
+            self.proposals.add(bundle)
         self.group_commit.sent()
-        return self._proposals.take_entry(time_ms)
+        return self.proposals.take_entry(time_ms)
 
     def _forward(self, leader: int, now_ms: int, applied_index: int) -> None:
         origin = self._origin
@@ -150,7 +127,7 @@ class WritePath:
         is_uncommitted = node.last_index > node.commit_index
         under_way = len(origin.pending) - origin.unsent
         if is_uncommitted and self._leader == origin.replica:
-            under_way = max(under_way, self._proposals.newest_size)
+            under_way = max(under_way, self.proposals.newest_size)
         if self.group_commit.need_no_others(waiting, under_way):
             return True
         if not is_uncommitted:
@@ -161,27 +138,19 @@ class WritePath:
             return False  # rule 4
         return not self.awaits_more
 
-    def forwarded(self, peer: int, message: Forward) -> None:
-        """Take the writes of another replica; raises PeerMessageError."""
-        bundle = message.bundle or b""
-        if not is_bundle(bundle, peer):
-            raise PeerMessageError("a Forward without a bundle of its sender")
-        if self._leader == self._origin.replica:
-            self._proposals.add(bundle)
-
     def stored(self, now_ms: int) -> None:
         """Note a flush. An Ack now goes to the leader, so forward the waiting writes with it."""
         self._forward_now = True
         # Writes that arrive from now on may come from clients that this entry has answered, since a
         # follower can learn of a commit before the leader. `answered` must not count them twice.
-        self._waited_before = self._proposals.operations
+        self._waited_before = self.proposals.operations
         node = self._node
         if self._leader == self._origin.replica and node.durable_index > node.commit_index:
             self.peer_latency.stored(node.durable_index, now_ms)
 
     def answered(self, total: int, own: int, now_ms: int) -> None:
         """Note that an entry of `total` writes was applied, `own` of them from this replica."""
-        waiting = self._origin.unsent + min(self._waited_before, self._proposals.operations)
+        waiting = self._origin.unsent + min(self._waited_before, self.proposals.operations)
         count = total if self._leader == self._origin.replica else own
         self.group_commit.answered(count, waiting, now_ms, foreign=count - own)
 
@@ -200,44 +169,27 @@ class WritePath:
         self._forward_now = True
         self._resent_ms = now_ms
 
+    # The fast path: see `coord.consensus.fast_path`
 
-class ProposalQueue:
-    """The bundles that wait for an entry, in the order of their arrival."""
+    def _offer(self, leader: int, now_ms: int, applied_index: int) -> None:
+        """Offer the waiting writes to all voters, as long as there is a window and a lease.
 
-    def __init__(self) -> None:
-        self._waiting: deque[tuple[int, bytes]] = deque()
-        self._bytes = self.operations = 0
-        self.newest_size = 0
-
-    def add(self, bundle: bytes) -> None:
-        """Take a bundle, unless too many wait."""
-        if self._bytes + len(bundle) <= WAITING_BYTES_MAX:
-            operations = count_in(bundle)
-            self._waiting.append((operations, bundle))
-            self._bytes += len(bundle)
-            self.operations += operations
-
-    def clear(self) -> None:
-        """Drop all bundles."""
-        self._waiting.clear()
-        self._bytes = self.operations = 0
-
-    def take_entry(self, time_ms: int) -> bytes:
-        """Return the payload of the next entry; a bundle must be waiting."""
-        batch: list[bytes] = []
-        size = count = 0
-        while self._waiting:
-            operations, bundle = self._waiting[0]
-            if batch and (size + len(bundle) > BYTES_MAX or count + operations > OPERATIONS_MAX):
-                break
-            self._waiting.popleft()
-            batch.append(bundle)
-            size += len(bundle)
-            count += operations
-        self._bytes -= size
-        self.operations -= count
-        self.newest_size = count
-        return encode_entry(time_ms, batch)
+        The reply to a write tells a client that its session lives, as the reply to a ping does. An
+        offer bypasses the leader, so only the lease, the leader's promise not to expire sessions
+        yet, makes that true. The clock is read afresh, because the process may have stalled.
+        """
+        node, origin = self._node, self._origin
+        has_lease = leader == origin.replica or self._sessions.has_lease(self._driver.now_ms())
+        window = node.window if has_lease else 0
+        if window != self._window:
+            # The path changes. Send all pending writes again, or later ones could overtake them.
+            origin.send_again()
+            self._forward_now = True
+            self._window = window
+        while window and node.can_offer and (waiting := self.proposals.operations + origin.unsent):
+            if not self._are_enough(waiting, now_ms, applied_index):
+                return
+            node.offer(self._take_entry(self._sessions.leaders_time_ms(now_ms)))
 
 
 class GroupCommit:

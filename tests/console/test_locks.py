@@ -236,7 +236,7 @@ def test_a_hold_that_came_with_a_snapshot_has_bounds(stage):
     stage.wait(5)
     replica = stage.ensemble[1].replica
     stage.leave(first)
-    replica.clients.deletions.clear()  # a snapshot brings the state without its deletes
+    replica.replies.deletions.clear()  # a snapshot brings the state without its deletes
     replica.machine = StateMachine(replica.machine.store)
     assert stage.ages() == [(True, 0, 5)]
 

@@ -16,6 +16,7 @@ from coord.replica.driver import ClientLimits
 from coord.replica.leases import ReadBarriers, ReplicaLease
 from coord.replica.origin import Origin
 from coord.replica.outbox import NOWHERE
+from coord.replica.replies import Replies
 from coord.state.dict_store import DictStore
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.watches import WatchTable
@@ -153,7 +154,8 @@ class Served:
             warn=self.warnings.append,
             audit=self.audited.append if self.is_audited else None,
         )
-        self.machine.configure(configuration(SETTINGS, (1,)), 0, self.clients)
+        self.replies = Replies(self.clients, deletions_kept=0)
+        self.machine.configure(configuration(SETTINGS, (1,)), 0, self.replies)
         self.clients.lease.echo(0)
 
     def client(self) -> ServedClient:
@@ -177,7 +179,7 @@ class Served:
         while (bundle := self.clients.origin.take_bundle()) is not None:
             bundles.append(bundle)
         if bundles:
-            self.machine.apply(encode_entry(1000, bundles), self.clients)
+            self.machine.apply(encode_entry(1000, bundles), self.replies)
 
     def pass_barrier(self) -> None:
         """The leader confirms what is asked, and all of it is applied here."""

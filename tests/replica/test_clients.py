@@ -37,7 +37,7 @@ def test_a_ping_without_a_lease_is_answered_when_the_leader_knows_and_a_barrier_
     barriers.confirmed(barriers.ask(2001), 7)
     assert barriers.passed(6) == []
     assert client.xids() == []
-    served.clients.ended(other.session.session_id)
+    served.replies.ended(other.session.session_id)
     for slot, body in barriers.passed(7):
         served.clients.barrier_passed(slot, body)
     assert (client.xids(), other.xids()) == ([-2], [])
@@ -301,7 +301,7 @@ def test_an_error_that_programs_expect_is_not_told(served, client, lines):
 
 def test_a_quota_is_told_again_only_when_it_was_changed(served, lines):
     for limit, is_refused in [(9, True), (9, True), (9, False), (20, False)]:
-        served.clients.over_quota(b"/a", "znodes", limit, is_refused=is_refused)
+        served.replies.over_quota(b"/a", "znodes", limit, is_refused=is_refused)
     assert len(lines) == 3
 
 
@@ -369,7 +369,7 @@ def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, cli
 def test_a_write_under_an_older_attachment_cuts_its_connection(served, client):
     client.create("/late")
     origin = served.clients.origin
-    served.clients.write_applied(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
+    served.replies.write_applied(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
     assert (client.is_cut, client.xids()) == (True, [])
 
 
@@ -390,7 +390,7 @@ def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
 def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, client):
     client.create("/a")
     origin = served.clients.origin
-    served.clients.write_applied(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
+    served.replies.write_applied(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
     assert (client.xids(), len(origin.pending)) == ([], 1)
 
 

@@ -83,7 +83,7 @@ def test_what_it_wants_to_own_makes_it_one_of_the_ensemble(local):
     assert [error for _xid, error, _body in client.replies()] == [0, 0, 0]
     assert list(local.machine.ephemerals()) == [(session, [b"/mine", b"/too"])]
     assert local.clients.activity.heard == {session}
-    local.clients.ended(session)
+    local.replies.ended(session)
     assert client.is_cut
 
 

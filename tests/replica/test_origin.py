@@ -3,9 +3,9 @@
 import pytest
 
 from coord.operations.batch import bundles_of, encode_bundle, encode_entry
-from coord.replica import write_path
+from coord.replica import proposals
 from coord.replica.origin import BYTES_MAX, OPERATIONS_MAX, Origin, OvertakenError
-from coord.replica.write_path import ProposalQueue
+from coord.replica.proposals import ProposalQueue
 
 START = 5
 
@@ -96,7 +96,7 @@ def test_an_entry_is_bounded_but_takes_any_single_bundle(operations, entries):
 
 def test_the_leader_drops_bundles_only_while_too_many_wait(monkeypatch):
     bundle, queue = encode_bundle(1, START, 1, [b"x"]), ProposalQueue()
-    monkeypatch.setattr(write_path, "WAITING_BYTES_MAX", 2 * len(bundle))
+    monkeypatch.setattr(proposals, "WAITING_BYTES_MAX", 2 * len(bundle))
     for empty in (entry_sizes, ProposalQueue.clear, entry_sizes):
         for _ in range(3):
             queue.add(bundle)

@@ -79,7 +79,7 @@ def test_the_longest_write_is_that_of_the_present_queue(connection):
             request.reply = b""
             connection.add(request)
         assert connection.longest_write == max(sizes)
-        assert connection.next_read(0) is None
+        assert not connection.send_replies(0)
         assert connection.queue_bytes == 0
 
 

@@ -325,9 +325,9 @@ def test_a_message_that_is_lost_without_a_sign_is_sent_again_after_two_elections
 
 def test_a_deposed_leader_drops_the_writes_that_waited_for_an_entry(ensemble):
     leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
-    leader.writes.forwarded(peer, Forward(encode_bundle(peer, 1, 1, [b"a write"])))
+    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 1, [b"a write"])))
     leader.writes.led_by(peer)
-    leader.writes.forwarded(peer, Forward(encode_bundle(peer, 1, 2, [b"a late write"])))
+    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 2, [b"a late write"])))
     leader.writes.led_by(leader.id)
     last_index = leader.node.last_index
     leader.writes.go_on(leader.now_ms + 100, leader.applied.index)

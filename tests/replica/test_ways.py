@@ -19,8 +19,10 @@ from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
 from tests.pages import ROOT, page
 
-NOT_IN_MEMORY = "storage/log.py"
-"""The virtual disk stands in for it."""
+NOT_IN_MEMORY = ("storage/log.py", "tasks/peer_links.py")
+"""The virtual disk and the virtual network stand in for them."""
+EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
+"""What a replica asks in every round, with or without a request."""
 
 
 class TracedCalls:
@@ -83,25 +85,37 @@ def way_of(request: bytes) -> TracedCalls:
     return way
 
 
-def listed(heading: str) -> list[tuple[str, str]]:
-    """The calls in the tables under a heading, each with its file."""
+def listed(heading: str) -> list[tuple[str, list[str]]]:
+    """The rows of the tables under a heading: each file, with its calls."""
     section = (
         page("architecture").split(f"## {heading}, from socket to socket")[1].split("\n## ")[0]
     )
     rows = re.findall(r"(?m)^\| \d+ \| (.*?) \| `(.*?)` \|", section)
-    return [(file, name) for names, file in rows for name in re.findall("`(.*?)`", names)]
+    return [(file, re.findall("`(.*?)`", names)) for names, file in rows]
 
 
 @pytest.mark.parametrize(
-    ("heading", "sent"),
-    [("A write", overwrite(1)), ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0"))],
-    ids=["setData", "getData"],
+    ("heading", "sent", "steps"),
+    [
+        ("A write", overwrite(1), 16),
+        ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0"), 6),
+        ("A message", overwrite(1), 3),
+    ],
+    ids=["setData", "getData", "message"],
 )
-def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent):
+def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent, steps):
     way = way_of(sent)
     assert way.callbacks == set()
     rows, later = listed(heading), iter(way.calls)
-    assert len(rows) > 5
-    for file, name in rows:
-        is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
-        assert file == NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
+    assert len(rows) == len(dict(rows)) == steps, "each file has one row"
+    for file, names in rows:
+        for name in names:
+            is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
+            assert file in NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
+
+
+def test_neither_a_write_nor_its_reply_comes_back_to_the_files_that_took_the_request():
+    calls = way_of(overwrite(1)).calls
+    later = calls[calls.index(("replica/origin.py", "Origin.add")) :]
+    entered = {name for file, name in later if file.endswith(("/clients.py", "_connections.py"))}
+    assert entered <= EACH_ROUND

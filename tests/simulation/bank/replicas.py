@@ -19,9 +19,9 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import Internal
 from coord.operations.table import APPLIES
 from coord.replica import outbox as outbox_module
-from coord.replica.clients import Clients
 from coord.replica.expiry import SessionExpiry
 from coord.replica.links import RollbackGuard
+from coord.replica.replies import Replies
 from coord.wire.numbers import EventType, OpCode, Permission
 from tests.simulation.life import Life
 from tests.simulation.pipe import ClientPipe
@@ -191,15 +191,15 @@ def watch_events_for_who_may_not_read(patch: pytest.MonkeyPatch) -> None:
 
 def a_childs_acl_says_who_hears_of_its_parent(patch: pytest.MonkeyPatch) -> None:
     """Both events of a create or delete are judged by the ACL of the znode that came or went."""
-    kept = Clients.changed
-    acls: dict[Clients, bytes] = {}
+    kept = Replies.changed
+    acls: dict[Replies, bytes] = {}
 
-    def changed(clients: Clients, event: int, path: bytes, zxid: int, acl: bytes) -> None:
+    def changed(replies: Replies, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         if event != EventType.NODE_CHILDREN_CHANGED:
-            acls[clients] = acl
-        kept(clients, event, path, zxid, acls[clients])
+            acls[replies] = acl
+        kept(replies, event, path, zxid, acls[replies])
 
-    patch.setattr(Clients, "changed", changed)
+    patch.setattr(Replies, "changed", changed)
 
 
 def who_may_write_may_change_the_acl(patch: pytest.MonkeyPatch) -> None:
