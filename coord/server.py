@@ -26,7 +26,6 @@ from coord.config import Config
 from coord.consensus.configuration import CHANCE_BITS, ensemble_number
 from coord.consensus.settings import NodeSettings
 from coord.credentials import CredentialError
-from coord.operations.slices import Slices
 from coord.replica.audit import Entry
 from coord.replica.divergence import StateDiffersError
 from coord.replica.driver import ClientLimits, RecoveredState, ReplicaSettings
@@ -102,6 +101,7 @@ class Server:
         self._storage = storage
         self._began_empty = storage.is_new
         self._poller = Poller()
+        self.now_ms, self.send = clock_ms, self._poller.flush_all
         self._log_writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
         self._tree_writer = Writer(self._poller, "tree writer")
         self._checkpointer = Checkpointer(
@@ -109,7 +109,7 @@ class Server:
         )
         self.backups = LiveBackups(self._checkpointer)
         try:
-            self.replica = replica = Replica(
+            self.replica: Replica = Replica(
                 _settings_of(config, storage.log.disk_id, self.wall_ms()),
                 _recovered_from(storage),
                 self._checkpointer,
@@ -120,26 +120,20 @@ class Server:
         except BaseException:
             self._stop()
             raise
+        replica = self.replica
         self.loop = loop = ReplicaLoop(
             replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )
         reporter = Reporter(replica, config, service_manager, self.tell, lambda: loop.is_writing)
         files = OpenFiles(storage, partial(is_spare, replica), self.tell)
         self._monitoring = Monitoring(config, replica, reporter, files, self.backups, self.complain)
+        self.answer_command = self._monitoring.answer_command
 
     # ------------------------------------------------------------------------ Driver of the replica
-
-    def now_ms(self) -> int:
-        """Return the milliseconds since boot."""
-        return clock_ms()
 
     def wall_ms(self) -> int:
         """Return the Unix time in milliseconds."""
         return time.time_ns() // 1_000_000
-
-    def send(self) -> None:
-        """Send all pending output."""
-        self._poller.flush_all()
 
     def install(self) -> Store:
         """Switch to a received snapshot's tree, which the log has recorded as the valid one."""
@@ -159,10 +153,6 @@ class Server:
         machine = self.replica.machine
         self._checkpointer.applied(index, size, machine.data_bytes)
         self.replica.measurements.applied(machine)
-
-    def answer_command(self, word: str) -> bytes | Slices:
-        """Answer a four-letter word."""
-        return self._monitoring.answer_command(word)
 
     # ------------------------------------------------------------------------------ its tasks
 

@@ -1,7 +1,8 @@
 """The entries of the log: those on the disk, and the newest ones in memory.
 
-Only the `Journal` changes an EntryLog; rules J1 and J5 are in `journal`. A *Persist* is one write
-to the disk. An entry is *written* once a Persist carries it, and *stored* once that is durable.
+Only the `Journal` and its votes change an EntryLog; rules J1 and J5 are in `journal`. A *Persist*
+is one write to the disk. An entry is *written* once a Persist carries it, and *stored* once that is
+durable.
 """
 
 from collections import deque

@@ -36,7 +36,6 @@ class LogRepair:
     def __init__(self, node: NodeState) -> None:
         self._node = node
         self._history: PartialHistory | None = None
-        self._start = LogPrefix(0, 0)
         self._ask_ms = node.now_ms
 
     @property
@@ -54,8 +53,8 @@ class LogRepair:
             return
         self._ask_ms = node.now_ms + 2 * node.settings.heartbeat_ms
         end = node.journal.log.end
-        if self._history is None or self._start != end:
-            self._history, self._start = PartialHistory(end), end
+        if self._history is None or self._history.start != end:
+            self._history = PartialHistory(end)
         for peer in node.membership.others:
             self._ask(peer, self._history, owed)
 
@@ -84,7 +83,7 @@ class LogRepair:
     def _take(self, sender: int, message: FoundEntries) -> None:
         """Restore the entries once they reach the position where the log ended (M3)."""
         history, owed = self._history, self._node.journal.owed
-        if history is None or owed is None or self._start != self._node.journal.log.end:
+        if history is None or owed is None or history.start != self._node.journal.log.end:
             return
         reached = history.tip.index
         history.offer(message.before, message.entries)

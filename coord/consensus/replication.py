@@ -33,7 +33,6 @@ class Progress:
         self.flow = Flow.UNKNOWN
         self.next = 0
         self.stored = self.voted = -1
-        self.gathered = -1
         self.contact_ms = -1
         self.answered_round = 0
         self.told_commit = 0
@@ -58,7 +57,7 @@ class Progress:
 
     def forget(self) -> None:
         """Forget all reports, because the member has a new disk."""
-        self.stored = self.voted = self.gathered = -1
+        self.stored = self.voted = -1
         self.pause()
 
     def pause(self) -> None:
@@ -107,7 +106,6 @@ class Progress:
     def report(self, stored: int, gathered: int) -> None:
         """Note how far the member's log is."""
         self.stored = max(self.stored, stored)
-        self.gathered = gathered
         reached = self.stored if self.is_adopted else gathered
         batches = self._in_flight
         while batches and batches[0][0] <= reached:

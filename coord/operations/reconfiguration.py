@@ -23,6 +23,7 @@ import attrs
 
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.epochs import REPLICA_MAX
 from coord.lazy import lazy_pattern
 from coord.quorums import QuorumError, parse
 from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES, Settings
@@ -30,7 +31,6 @@ from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, ha
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
 
-ID_MAX: Final = 255
 MEMBERS_MAX: Final = 100
 """More than any real ensemble has. A request could name thousands."""
 _KEYS: Final = lazy_pattern(
@@ -211,7 +211,7 @@ def _wanted_lines(request: ReconfigRequest) -> Iterator[str]:
 
 def _numbers(text: str) -> Iterator[int]:
     for word in re.findall(r"[^,\s]+", text):
-        if not word.isascii() or not word.isdecimal() or len(word) > len(str(ID_MAX)):
+        if not word.isascii() or not word.isdecimal() or len(word) > len(str(REPLICA_MAX)):
             raise WrongChangeError(f"{word[:20]!r} is not a replica id")
         yield int(word)
 
@@ -235,8 +235,8 @@ def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[En
     if found is None:
         raise WrongChangeError(f'{line[:80]!r} is not "server.N=host:port:port:role;client port"')
     number = int(found[1])
-    if not 1 <= number <= ID_MAX:
-        raise WrongChangeError(f"id {number} is not between 1 and {ID_MAX}")
+    if not 1 <= number <= REPLICA_MAX:
+        raise WrongChangeError(f"id {number} is not between 1 and {REPLICA_MAX}")
     peer, role, client, election_port = _addresses(found[2])
     known = now.member(number)
     disk_id = 0

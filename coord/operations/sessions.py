@@ -17,7 +17,6 @@ Rules for the end of a session
 
 import hmac
 from enum import IntEnum
-from typing import Any
 
 from coord import jute
 from coord.frozen import frozen
@@ -102,16 +101,6 @@ class CountedRequest:
     began_zxid: Long
     nodes: Long
     size: Long
-
-
-REQUESTS: dict[Internal, type[Any]] = {
-    Internal.ATTACH: AttachRequest,
-    Internal.EXPIRE: ExpireRequest,
-    Internal.REAP: ReapRequest,
-    Internal.UPGRADE: UpgradeRequest,
-    Internal.SWEEP: SweepRequest,
-    Internal.COUNTED: CountedRequest,
-}
 
 
 def attach(context: Context, _needs: int, fields: Fields) -> bytes:

@@ -20,7 +20,7 @@ from coord.operations import (
 )
 from coord.operations.context import Answer, Apply
 from coord.operations.layout import BODY_AT, MultiLayout, RequestLayout
-from coord.operations.sessions import REQUESTS, Internal
+from coord.operations.sessions import Internal
 from coord.wire.numbers import CreateFlag, OpCode, Permission
 from coord.wire.opcodes import EXCHANGES
 
@@ -43,6 +43,8 @@ class Write:
     """Whether a client may send it outside a multi."""
     takes_room: bool = False
     """Whether it may need disk space. Such a write is refused while the disk is nearly full."""
+    internal: type | None = None
+    """The request's record, if only a replica may propose this write."""
 
 
 @frozen
@@ -78,12 +80,12 @@ WRITES: Final = (
     Write(OpCode.SET_ACL, ADMIN, nodes.set_acl, takes_room=True),
     Write(OpCode.PLACE, NOTHING, placing.place, takes_room=True),
     Write(OpCode.CLOSE_SESSION, NOTHING, sessions.close_session),
-    Write(Internal.ATTACH, NOTHING, sessions.attach, is_public=False),
-    Write(Internal.EXPIRE, NOTHING, sessions.expire, is_public=False),
-    Write(Internal.REAP, NOTHING, nodes.reap, is_public=False),
-    Write(Internal.UPGRADE, NOTHING, sessions.upgrade, is_public=False),
-    Write(Internal.SWEEP, NOTHING, sessions.sweep, is_public=False),
-    Write(Internal.COUNTED, NOTHING, quotas.counted, is_public=False),
+    Write(Internal.ATTACH, NOTHING, sessions.attach, internal=sessions.AttachRequest),
+    Write(Internal.EXPIRE, NOTHING, sessions.expire, internal=sessions.ExpireRequest),
+    Write(Internal.REAP, NOTHING, nodes.reap, internal=sessions.ReapRequest),
+    Write(Internal.UPGRADE, NOTHING, sessions.upgrade, internal=sessions.UpgradeRequest),
+    Write(Internal.SWEEP, NOTHING, sessions.sweep, internal=sessions.SweepRequest),
+    Write(Internal.COUNTED, NOTHING, quotas.counted, internal=sessions.CountedRequest),
 )
 READS: Final = (
     *IN_MULTI_READ,
@@ -113,14 +115,12 @@ READS: Final = (
 def _layout(row: Write) -> RequestLayout:
     if row.opcode == OpCode.MULTI:
         return MultiLayout({part.opcode: _layout(part) for part in IN_MULTI})
-    if isinstance(row.opcode, Internal):
-        return RequestLayout(REQUESTS[row.opcode])
-    return RequestLayout(EXCHANGES[OpCode(row.opcode)][0])
+    return RequestLayout(row.internal or EXCHANGES[OpCode(row.opcode)][0])
 
 
 ANSWERS: Final[dict[int, tuple[Answer, int]]] = {r.opcode: (r.answer, int(r.needs)) for r in READS}
 APPLIES: Final = {row.opcode: (row.apply, int(row.needs), _layout(row)) for row in WRITES}
-LAYOUTS: Final = {row.opcode: APPLIES[row.opcode][2] for row in WRITES if row.is_public}
+LAYOUTS: Final = {r.opcode: APPLIES[r.opcode][2] for r in WRITES if r.is_public and not r.internal}
 """The writes that a client may send. An op code that is neither here nor in ANSWERS is answered
 with Unimplemented, and its connection is closed."""
 TAKE_ROOM: Final = frozenset(row.opcode for row in WRITES if row.takes_room)

@@ -82,8 +82,8 @@ class Report:
     """Sessions heard since the last report that the leader answered with an Echo."""
     index: jute.Long
     """Newest entry that the sender has applied; 0: it has no state to compare."""
-    digest: jute.Long
-    """The checksum of its state right after that entry, as a signed number."""
+    digest: jute.Unsigned
+    """The checksum of its state right after that entry."""
     is_short: jute.Bool
     """The sender's disk is nearly full."""
     idle_ms: jute.TrailingLong = 0

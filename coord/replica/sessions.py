@@ -141,7 +141,7 @@ class SessionTracker:
             now_ms,
             tuple(self._unechoed),
             index=self._applied_index,
-            digest=_signed(machine.digest),
+            digest=machine.digest,
             is_short=self._disk_reserve.is_short,
             idle_ms=idle_ms,
         )
@@ -228,7 +228,7 @@ class SessionTracker:
         if not report.index:
             divergence.forget(peer)
         elif own is not None:
-            divergence.compared(peer, report.index, agrees=_signed(own) == report.digest)
+            divergence.compared(peer, report.index, agrees=own == report.digest)
         in_contact = {
             other
             for other, (at_ms, last) in leadership.reports.items()
@@ -322,7 +322,3 @@ class Reaper:
             self._origin.submit(Internal.REAP, ReapRequest(path, mzxid, pzxid))
         if emptied and len(found) < REAPED_AT_ONCE:
             self._containers_due_ms = now_ms + CONTAINERS_EVERY_MS
-
-
-def _signed(digest: int) -> int:
-    return digest - (1 << 64) if digest >> 63 else digest

@@ -93,13 +93,10 @@ class Backup:
         recovered after a start. `look` gets the record of each znode first, and may raise to end
         the backup.
         """
-        shared = tree.share()
+        shared = tree.share(max(1, least_index))
         if shared is None:
             return None
         view, checkpoint = shared
-        if checkpoint.position.index < max(1, least_index):
-            view.release()
-            return None
         rows, transaction = tree.file.rows, view.transaction
         state = transaction.get(_STATE_ROW, b"", rows)
         counts = counts_in(state[4:-4])

@@ -98,10 +98,10 @@ class SnapshotReader:
 
     @classmethod
     def begin(
-        cls, tree: TreeStore, *, clock: Callable[[], float] = monotonic
+        cls, tree: TreeStore, least_index: int = 0, *, clock: Callable[[], float] = monotonic
     ) -> "SnapshotReader | None":
-        """Export the last checkpoint; None while the tree is still checked or recovered."""
-        shared = tree.share()
+        """Export the last checkpoint; None as long as `TreeStore.share` returns None."""
+        shared = tree.share(least_index)
         return None if shared is None else cls(*shared, clock, {})
 
     def __iter__(self) -> Self:

@@ -316,10 +316,13 @@ class TreeStore(Store):
         self._frozen_records = _NOTHING
         self._flush = None
 
-    def share(self) -> tuple[TreeView, Checkpoint] | None:
-        """Return a view of the last checkpoint; None until `scrub` and `unfinished` are done."""
+    def share(self, least_index: int = 0) -> tuple[TreeView, Checkpoint] | None:
+        """Return a view of the last checkpoint, if that has reached `least_index`.
+
+        Returns None until `scrub` and `unfinished` are done.
+        """
         is_partly_merged = self._flush is not None and self._flush.checkpoint is self._flushed
-        if is_partly_merged or self.file.scrub is not None:
+        if is_partly_merged or self.file.scrub is not None or self.point.index < least_index:
             return None
         return self._view.hold(), self._flushed
 

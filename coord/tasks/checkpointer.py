@@ -185,10 +185,7 @@ class Checkpointer:
         """Open a snapshot; None until a checkpoint has reached `least_index`."""
         if self._storage.lacks_tree:
             return None
-        export = SnapshotReader.begin(self._storage.tree)
-        if export is not None and export.checkpoint.position.index < max(1, least_index):
-            export.close()
-            export = None
+        export = SnapshotReader.begin(self._storage.tree, max(1, least_index))
         if export is None:
             self._checkpoint_soon()  # consensus asks again
             return None

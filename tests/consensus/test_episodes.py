@@ -27,7 +27,7 @@ MAY_DIFFER = {
     **because("a counter", "_started_round _marked_round window_counts"),
     **because("an index", "_applied_index commit_index durable_index _written_index last reach"),
     **because("an index", "_announced _leader_commit _stored _marked_index _tail_first"),
-    **because("an index", "Progress.next Progress.stored gathered told_commit told_stored"),
+    **because("an index", "Progress.next Progress.stored told_commit told_stored"),
     **because("the log, up to its limit", "_tail_bytes"),
     **because("once learned, true for good", "has_met_ensemble seen_epoch handed_over"),
 }
@@ -195,7 +195,7 @@ def test_a_repair():
         episode,
         because(
             "set at the start",
-            "_started_ms _configuration_at_start _commit_at_start _ask_ms _start",
+            "_started_ms _configuration_at_start _commit_at_start _ask_ms",
         ),
     )
 
