@@ -26,6 +26,7 @@ from coord.publishing.applying import (
 from coord.publishing.edits import (
     ChangedMeanwhile,
     PublishError,
+    ZnodeEdit,
     commit,
     require_unchanged,
     transactions_of,
@@ -159,7 +160,7 @@ def _shown_plan(
         show(f"to be written, although git ignores it: {first_few([*map(str, strays)])}")
     if plan.edits:
         print(f"plan {plan.fingerprint}")
-    if (count := len([*transactions_of(plan.edits)])) > 1:
+    if (count := len(_transactions(plan.edits, settings))) > 1:
         print(f"this takes {count} transactions: clients may see the states between them")
     return plan
 
@@ -183,11 +184,16 @@ def _show(
     print(summary or "nothing to change")
 
 
+def _transactions(edits: Sequence[ZnodeEdit], settings: ClientConfig) -> list[Sequence[ZnodeEdit]]:
+    """Cut edits into transactions. The client puts the chroot before each path."""
+    return [*transactions_of(edits, len(settings.hosts.chroot.encode()))]
+
+
 async def _write(
     zk: Client, plan: ApplyPlan, acl: Sequence[Acl] | None, settings: ClientConfig
 ) -> None:
     edits = (await with_acls(zk, plan, acl)).edits
-    transactions, done = [*transactions_of(edits, len(settings.hosts.chroot.encode()))], 0
+    transactions, done = _transactions(edits, settings), 0
     try:
         if len(transactions) > 1:
             await require_unchanged(zk, edits)

@@ -162,3 +162,18 @@ def test_only_force_overwrites_uncommitted_files(kit, tmp_path, monkeypatch, opt
 @pytest.mark.parametrize("path", ["app", "/app/", "/app//port"])
 def test_an_odd_path_is_refused_before_a_session_opens(kit, command, path):
     assert (kit.run(config, f"{command} app {path}")[0], kit.found) == (2, None)
+
+
+def test_a_transaction_leaves_room_for_the_chroot_in_each_path(kit, tmp_path, monkeypatch):
+    async def commit(_zk, edits):
+        sizes.append(len(edits))
+
+    sizes = []
+    monkeypatch.setattr(module, "commit", commit)
+    for name in ("new", "port"):
+        (tmp_path / "app" / name).write_bytes(bytes(520_000))
+    for chroot, expected in (("", [2]), ("/" + "c" * 5000, [1, 1])):
+        sizes.clear()
+        status, lines = kit.run(config, f"apply app /app --yes --hosts a:1{chroot}")
+        assert (status, sizes) == (0, expected)
+        assert any("takes 2 transactions" in line for line in lines) == bool(chroot)
