@@ -11,7 +11,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from coord.cli import dev, groups, hangups, jobs
+from coord.cli import dev, groups, guardian, hangups, jobs
 from coord.cli.dev import _EndedError, _Ensemble
 from coord.cli.groups import GroupChild
 from coord.cli.hangups import _reopen
@@ -19,6 +19,7 @@ from coord.cli.hold import Holding
 from coord.cli.jobs import JobChild
 from coord.cli.running import refuse_missing
 from coord.cli.watch import Watching
+from coord.client import testing
 from coord.wire.address import Address
 from tests.ensemble.processes import reserve_ports
 
@@ -131,14 +132,51 @@ async def test_watch_says_why_its_command_cannot_start(tmp_path, capsys):
     assert capsys.readouterr().err.endswith("gone: No such file or directory\n")
 
 
-async def test_lock_kills_its_command_when_the_guardian_is_dead(autojump_clock):
+@pytest.fixture
+def holding(autojump_clock, monkeypatch):
+    """A run of `coord lock` whose deadlines are by Trio's clock, which starts at 0."""
+    monkeypatch.setattr(guardian, "clock", trio.current_time)
     options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
-    holding = Holding(hosts="a:1", path="/", command=(), what="lock", **options)
-    child, answers = NotedChild(), iter([True, True, False])
-    guard = SimpleNamespace(tell=lambda _line: next(answers))
-    await holding._prolong(SimpleNamespace(seconds_left=lambda: 5), child, guard, 1)
-    assert child.signals == [signal.SIGKILL]
-    assert trio.current_time() <= 2
+    return Holding(hosts="a:1", path="/jobs/lock", command=(), what="lock", **options)
+
+
+async def test_lock_tells_what_the_servers_confirm_and_kills_if_the_guardian_is_dead(holding):
+    def tell(line):
+        told.append(line)
+        return len(told) < 4
+
+    child, told, left_s = NotedChild(), [], iter([5, 4, 6])
+    held = SimpleNamespace(seconds_left=lambda: next(left_s))
+    await holding._prolong(held, child, SimpleNamespace(tell=tell), 1)
+    assert (told, child.signals) == ([child.group, 5, 5, 8], [signal.SIGKILL])
+    assert trio.current_time() <= 3
+
+
+@pytest.mark.parametrize(("deadline_s", "killed_s"), [(9, 2), (1, 1), (-1, 0)])
+async def test_lock_kills_what_is_left_after_the_grace_period_or_at_the_deadline(
+    holding, deadline_s, killed_s
+):
+    child, told = NotedChild(), []
+    child.has_left_some, child.wait = True, trio.lowlevel.checkpoint
+    holding._deadline = deadline_s
+    guard = SimpleNamespace(grace_s=2, tell=lambda line: told.append(line) or True)
+    await holding._end(child, guard)
+    assert (trio.current_time(), child.signals) == (killed_s, [signal.SIGKILL])
+    assert [float(line.removeprefix("end ")) for line in told] == [min(2, deadline_s)]
+
+
+@pytest.mark.parametrize("chroot", ["", "/app"])
+async def test_a_client_with_the_same_hosts_finds_the_znode_of_the_lock(
+    holding, monkeypatch, chroot
+):
+    variables = {}
+    monkeypatch.setattr(Holding, "_start", lambda _self, given: variables.update(given))
+    async with testing.ensemble(1) as servers, servers.connect() as whole:
+        await whole.create("/app")
+        async with servers.connect(chroot=chroot) as zk, zk.lock(holding.path) as held:
+            await holding._run(held, None, 1)
+            stat = await zk.exists(variables["COORD_LOCK_ZNODE"])
+            assert stat.ephemeral_owner == zk.session.id
 
 
 @pytest.mark.parametrize(

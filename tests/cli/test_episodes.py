@@ -64,8 +64,9 @@ async def test_a_watch_outlives_each_loss_of_the_connection(shell, fake, capfd):
 
 
 async def test_a_failed_connect_is_forgotten_with_its_session(shell, capfd):
-    *_, said = await outcome(shell, capfd, "connect one:no-port", "close", "ls /")
-    assert "there is no session" in said
+    await outcome(shell, capfd, "connect one:no-port")
+    assert "no-port" in (await outcome(shell, capfd, "ls /"))[-1]
+    assert "there is no session" in (await outcome(shell, capfd, "close", "ls /"))[-1]
     assert (await outcome(shell, capfd, "connect", "ls /"))[-1] == "zookeeper"
 
 
@@ -143,8 +144,9 @@ async def test_a_download_that_starts_again_replaces_the_first_attempt(monkeypat
 
     monkeypatch.setattr(backup_file, "_copy_once", download)
     target = io.BytesIO()
+    target.write(b"appended to: ")
     await backup_file.copy(None, target, print)
-    assert target.getvalue() == b"second"
+    assert target.getvalue() == b"appended to: second"
 
 
 def test_only_an_interrupted_change_may_use_an_id_again():

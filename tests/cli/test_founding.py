@@ -60,7 +60,8 @@ def test_a_restore_is_refused_beside_a_replica_that_serves(
 
 def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_file(kept):
     digest = digest_id(b"super:new")
-    kept.config.write_text(f'super_digest = "{digest}"\nttl = true\n{kept.config.read_text()}')
+    keys = f'super_digest = "{digest}"\nttl = true\ndigest_algorithm = "SHA3-256,SHA-1"\n'
+    kept.config.write_text(keys + kept.config.read_text())
     done = run(restore, "-", kept.config, typed=kept.backups[0].read_bytes())
     restored, start = done.output.splitlines()
     assert restored.startswith(f"restored into {kept.data}: zxid 0x")
@@ -68,6 +69,7 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     with closing(Storage.open(kept.data, 1)) as storage:
         settings = settings_of(DataTree(storage.tree))
     assert (settings.super_digest, settings.ttl_nodes) == (digest, True)
+    assert tuple(settings.digest_algorithms) == ("SHA3-256", "SHA-1")
     assert run(restore, kept.backups[0], kept.config).exit_code == 2  # the folder has data now
 
 

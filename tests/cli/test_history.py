@@ -3,6 +3,7 @@
 import pytest
 
 from coord.cli.history import _gap_text, history
+from coord.cli.reviewing import in_session
 from coord.history.changes import Gap
 from coord.history.reading import read_history
 from tests.cli.in_memory import KitCommands
@@ -75,3 +76,24 @@ def test_a_gap_names_the_ends_that_are_known(since_ms, until_ms, when):
 def test_a_version_is_found_by_the_zxid_that_wrote_it(night):
     past = read_history(night.folder, "/app")
     assert past.version(zxid=past.version(1).mzxid).data == b"a"
+
+
+def test_a_deleted_znode_comes_back_with_its_last_acl_and_not_the_versions(kit, night):
+    async def permissions(zk):
+        return await zk.exists("/d") and [each.perms for each in (await zk.get_acls("/d"))[0]]
+
+    night.run("create /d old; set /d new; setacl /d :17; delete /d")
+    kit.inspect = permissions
+    assert kit.run(history, f"revert /d --to 0 --yes --from {night.folder}")[0] == 0
+    assert kit.found == [17]
+
+
+def test_a_revert_reads_and_writes_outside_the_chroot_of_the_hosts(kit, night, monkeypatch):
+    def noted(hosts, settings, *rest):
+        chroots.append(settings.hosts.chroot)
+        return in_session(hosts, settings, *rest)
+
+    chroots = []
+    monkeypatch.setattr("coord.cli.history.in_session", noted)
+    words = f"revert /app --to 1 --yes --if-version 0 --hosts a:1/app --from {night.folder}"
+    assert (kit.run(history, words)[0], chroots) == (0, ["", ""])

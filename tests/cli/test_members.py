@@ -13,6 +13,7 @@ from coord.cli.member import NewMember, member
 from coord.cli.quorum import quorum
 from coord.cli.reconfiguration import ReconfigClient, ReconfigError
 from coord.client import BadArguments, ConnectionLoss, Unimplemented
+from coord.state.passwords import digest_id
 from coord.wire.address import Address
 from tests.cli.in_memory import SUPER, KitCommands
 from tests.migration.test_hashing import with_super_user
@@ -306,3 +307,27 @@ def test_a_refusal_after_a_good_preview_is_not_taken_for_a_lost_reply(kit, monke
     ):
         status, lines = kit.run(command, words)
         assert (status, lines[-1]) == (1, "coord: refused: too late"), words
+
+
+def test_a_replica_that_is_replaced_or_moved_passes_on_its_role(kit):
+    kit.preparations = [lambda zk: ReconfigClient(zk).change(NEW.line("observer"))]
+    status, lines = kit.run(member, "replace 4 5 e:2888 e:2181 --dry-run")
+    assert (status, lines[0].startswith("the quorums stay as they are")) == (0, True), lines
+    assert kit.run(member, "move 4 e:2888 e:2181")[0] == 0
+    assert kit.found == "1 voter, 2 voter, 3 voter, 4 observer: majority"
+
+
+@pytest.mark.parametrize(
+    ("option", "algorithm"), [("", "SHA-256"), ("--digest-algorithm SHA3-256,SHA1", "SHA3-256")]
+)
+def test_a_new_super_password_is_hashed_with_the_first_algorithm(
+    kit, monkeypatch, option, algorithm
+):
+    async def change(_self, wanted):
+        changes.append(wanted)
+
+    changes, real_change = [], ReconfigClient.change
+    monkeypatch.setattr(ReconfigClient, "change", change)
+    kit.preparations = [lambda zk: real_change(ReconfigClient(zk), "digest_algorithm=SHA256,SHA1")]
+    assert kit.run(settings, f"--super-password {option}", "new\nnew\n")[0] == 0
+    assert changes[0].endswith(f"super_digest={digest_id(b'super:new', algorithm)}")

@@ -515,3 +515,14 @@ async def test_a_change_of_the_connection_is_shown_only_beside_a_prompt(shell, c
     shell._tell_state(State.AWAY)
     await shell.connection.close()
     assert (aside.getvalue(), capfd.readouterr().out) == (f"event: Away {HOSTS}\n", "")
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [("ls -R /t", ["/t", "/t/b"]), ("setAcl -R /t world:anyone:r", []), ("deleteall /t", [])],
+)
+async def test_a_walk_skips_a_znode_that_is_deleted_meanwhile(shell, fake, capfd, line, said):
+    await outcome(shell, capfd, "create -p /t/a", "create /t/b")
+    fake.before(OpCode.GET_CHILDREN, lambda: None)
+    fake.before(OpCode.GET_CHILDREN, lambda: fake.tree.delete("/t/a"))
+    assert await outcome(shell, capfd, line) == said

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import closing
 from datetime import datetime
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,6 +17,7 @@ from coord.cli.stderr import (
     JsonLine,
     StandardError,
     TextLine,
+    _write,
     logging_to_stderr,
     printable,
 )
@@ -146,3 +148,16 @@ def test_lost_lines_are_reported_once_the_queue_is_empty(monkeypatch):
         handler._lost = 3
     handler._thread.join()
     assert b"3 lines are lost" in b"".join(written)
+
+
+def test_a_line_that_is_taken_in_parts_arrives_whole(monkeypatch, capfd):
+    room = iter([2, None, 3, 100])
+
+    def write(descriptor, data):
+        if (count := next(room)) is None:
+            raise BlockingIOError
+        return os.write(descriptor, data[:count])
+
+    monkeypatch.setattr("coord.cli.stderr.os", SimpleNamespace(write=write))
+    _write(b"one whole line\n")
+    assert capfd.readouterr().err == "one whole line\n"

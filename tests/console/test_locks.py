@@ -9,7 +9,7 @@ from coord.console.departures import HoldDates
 from coord.operations.machine import StateMachine
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest, DeleteRequest
+from coord.wire.requests import CreateRequest, DeleteRequest, SetAclRequest
 from tests.console.steps import ended
 from tests.console.test_pages import BOBS, Visitor, console
 from tests.episodes import twice
@@ -286,3 +286,14 @@ def test_a_new_console_dates_a_hold_exactly_if_the_queue_has_not_changed_since(s
     stage.restart_console()
     stage.wait(2)
     assert stage.ages() == [(True, 5, 5)]
+
+
+def test_the_limit_of_a_semaphore_needs_its_acl(stage):
+    stage.create("/s", b"3")
+    stage.create("/s-__lock__")
+    stage.create(f"/s/{HEX}", flags=1)
+    stage.client.send(OpCode.SET_ACL, SetAclRequest("/s", BOBS, -1))
+    stage.wait(1)
+    assert (stage.queue()["what"], stage.queue()["limit"]) == ("semaphore", None)
+    stage.visitor.authorization = b"digest bob:secret"
+    assert stage.queue()["limit"] == 3

@@ -11,6 +11,7 @@ import pytest
 from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas
 from coord.console.pages import FILES, Console
+from coord.console.sessions import Whereabouts
 from coord.replica.driver import ClientLimits
 from coord.state.permissions import digest_id
 from coord.status.admin_pages import AdminRequest, Page
@@ -189,3 +190,42 @@ def test_of_children_with_very_long_names_a_page_lists_some():
         ensemble.run(20)
     told = Visitor(console(ensemble, ensemble.leader)).told("znode", path="/")
     assert (len(told["children"]), told["has_all"]) == (16, False)
+
+
+def test_a_session_that_has_moved_here_is_not_shown_at_its_last_replica(three):
+    (connection,) = three[three.leader].clients.connections
+    outdated = {connection.session_id: Whereabouts(three.followers[0], "10.0.0.1:1", 0)}
+    visitor = Visitor(console(three, three.leader, OtherReplicas(clients=outdated)))
+    (session,) = visitor.told("sessions")["sessions"]
+    assert (session["replica"], session["client"]) == (three.leader, "10.0.0.1:999")
+
+
+@pytest.mark.parametrize(
+    ("of_ensemble", "passwords"), [(None, ["file", "users"]), (b"super:own", ["own", "users"])]
+)
+def test_the_files_super_password_counts_only_if_the_ensemble_has_none(of_ensemble, passwords):
+    founded_with = {"super_digest": of_ensemble and digest_id(of_ensemble)}
+    ensemble = ServedEnsemble.led(1, founded_with=founded_with)
+    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/secret", b"", BOBS, 0))
+    ensemble.run(100)
+    replica = ensemble[1].replica
+    replica.settings = attrs.evolve(
+        replica.settings,
+        super_digest=digest_id(b"super:file"),
+        super_users=frozenset({Id("digest", digest_id(b"super:users"))}),
+    )
+
+    def may_read(password):
+        visitor = Visitor(console(ensemble, 1), f"digest super:{password}".encode())
+        return visitor.get("znode", path="/secret")[0] == 200
+
+    assert [*filter(may_read, ("own", "file", "users"))] == passwords
+
+
+@pytest.mark.parametrize(("permissions", "sees_hash"), [(1, False), (15, False), (17, True)])
+def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_hash):
+    ensemble, acl = ServedEnsemble.led(1), (*BOBS, Acl(permissions, Id("world", "anyone")))
+    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/a", b"", acl, 0))
+    ensemble.run(100)
+    bobs, _ = Visitor(console(ensemble, 1)).told("znode", path="/a")["acl"]
+    assert bobs["who"] == f"digest:{BOBS[0].id.id if sees_hash else 'bob:x'}"

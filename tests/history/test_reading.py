@@ -42,7 +42,8 @@ QUOTA = (
 )
 CASES = {
     "a write that failed is no version": (
-        "set /app a 7; set /app b 0; create /app c; setacl /app :1; set /app d",
+        "set /app a 7; set /app b 0; create /app c; setacl /app :3 7; setacl /app :1; set /app d;"
+        " setacl /app :31; delete /app 7",
         "/app",
         [FIRST, "set 1 b", "ACL set 1 b"],
     ),

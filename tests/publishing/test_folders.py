@@ -3,14 +3,16 @@
 import os
 
 import pytest
+import trio
 
-from coord.client import Acl, Id, Permission
+from coord.client import Acl, Id, Permission, testing
 from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
 from coord.publishing.edits import (
     ChangedMeanwhile,
     PublishError,
     ZnodeEdit,
     commit,
+    require_unchanged,
     transactions_of,
 )
 from coord.publishing.fetching import carry_out, plan_fetch
@@ -217,9 +219,10 @@ async def test_a_file_that_cannot_be_published_is_named(zk, tmp_path, files, why
 
 
 @pytest.mark.parametrize("target", ["../outside", ".", "link", "nowhere", ".git/config"])
-def test_a_link_must_lead_to_a_file_of_the_folder(tmp_path, target):
+@pytest.mark.parametrize("name", ["link", "@data"])
+def test_a_link_must_lead_to_a_file_of_the_folder(tmp_path, name, target):
     write(tmp_path, {"outside": b"", "in/.git/config": b""})
-    (tmp_path / "in/link").symlink_to(target)
+    (tmp_path / "in" / name).symlink_to(target)
     with pytest.raises(PublishError, match="link"):
         read_folder(tmp_path / "in", "/app")
 
@@ -281,3 +284,32 @@ async def test_a_missing_subtree_is_not_fetched_and_a_missing_chroot_is_not_made
             await fetch(zk, tmp_path)
         with pytest.raises(PublishError, match="the chroot of --hosts does not exist"):
             await planned(zk, tmp_path)
+
+
+async def test_all_ancestors_of_an_ephemeral_znode_are_kept(zk, tmp_path):
+    await zk.create("/app/a/b/c/worker", ephemeral=True, makepath=True)
+    plan = await planned(zk, tmp_path, deletes=True)
+    assert (plan.edits, plan.kept) == ([], ["/app/a", "/app/a/b", "/app/a/b/c"])
+
+
+async def test_a_replica_that_lags_is_read_only_when_it_has_caught_up(autojump_clock):
+    async def set_behind_its_back(data):
+        servers.cut(behind, leader, other)
+        await writer.set("/app", data)
+        nursery.start_soon(heal_soon)
+
+    async def heal_soon():
+        await trio.sleep(0.1)
+        servers.heal()
+
+    async with testing.ensemble(3) as servers, trio.open_nursery() as nursery:
+        leader = await servers.elected()
+        behind, other = {1, 2, 3} - {leader}
+        async with servers.connect(leader) as writer, servers.connect(behind) as reader:
+            await writer.create("/app", b"old")
+            await set_behind_its_back(b"new")
+            seen = (await read_subtree(reader, "/app")).znodes["/app"]
+            assert seen.data == b"new"
+            await set_behind_its_back(b"newer")
+            with pytest.raises(ChangedMeanwhile):
+                await require_unchanged(reader, [ZnodeEdit("/app", seen, None)])

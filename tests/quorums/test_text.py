@@ -276,6 +276,8 @@ def test_a_weighted_system_keeps_its_fast_quorums_in_its_text():
     ("text", "cause"),
     [
         ("replication=choose(2, 1+2, 3, 4) election=choose(2, 1+2, 3, 4)", "miss each other"),
+        ("replication=choose(3, 1=3, 2, 3) election=choose(3, 1, 2, 3=3)", "miss each other"),
+        ("replication=choose(2, 1, 2, 3) election=choose(2, 2, 3, 4)", "miss each other"),
         ("replication=1 fast=1*5", "replica 5 is not among the voters"),
     ],
 )

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.quorums import parse
+from coord.quorums.system import joint
 from coord.quorums.tolerance import LiveVoters, remedy, shortage, spare, tolerance
 from tests.quorums.drawn import systems
 
@@ -107,3 +108,15 @@ def test_an_ensemble_of_the_largest_size_has_an_answer_in_no_time():
     many = range(1, 256)
     assert remedy(parse("majority", many), set()).startswith("start more replicas: 128 of 1, 2,")
     assert spare(parse("majority", many).replicates, set(many)) == 127
+
+
+def test_a_change_of_the_quorums_needs_the_old_ones_and_the_new_ones():
+    sides = [parse(FLEX, FIVE), parse("majority", FIVE)]
+    for both in (joint(sides), joint(sides[::-1])):
+        assert "(there is no election quorum; " in shortage(both, {1, 2, 3}, has_leader=True)
+        assert "no replication quorum; " in shortage(both, {1, 2}, has_leader=True)
+
+
+def test_a_voter_that_no_quorum_names_is_no_spare():
+    system = parse("replication=choose(2, 1, 2, 3)", FIVE)
+    assert [spare(system.replicates, up) for up in (set(FIVE), {2, 3, 4}, {3, 4, 5})] == [1, 0, -1]

@@ -483,6 +483,9 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
 ):
     async def run_process(command, **_options):
         runs.append(command)
+        while meanwhile:
+            guarded.run(meanwhile.pop())
+            await trio.sleep(1)
         return SimpleNamespace(returncode=0)
 
     async def take_runs():
@@ -490,7 +493,7 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
         taken, runs[:] = [*runs], []
         return taken
 
-    runs = []
+    runs, meanwhile = [], []
     monkeypatch.setattr(trio, "run_process", run_process)
     monkeypatch.setattr(following, "HOOK_EVERY_S", 1)
     guarded.run("auth digest super:test")
@@ -505,6 +508,9 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
             assert await take_runs() == ["upload"]
             await follower._back_up()
             assert await take_runs() == ["upload"]
+            meanwhile.append("set /secret during")  # the running hook may miss this write
+            guarded.run("set /secret before")
+            assert await take_runs() == ["upload", "upload"]
             nursery.cancel_scope.cancel()
 
 
@@ -515,3 +521,48 @@ async def test_the_log_is_kept_only_while_a_backup_runs(replica):
     checkpointer.backup = lambda *_: "begun"
     backups._begun(None, 5, is_super=True)
     assert checkpointer.needed == (5, sys.maxsize)
+
+
+@pytest.fixture
+def archive(guarded, tmp_path):
+    """An empty folder for the backups of `guarded`."""
+    guarded.run("auth digest super:test")
+    with closing(ArchiveWriter(tmp_path / "kept")) as opened:
+        yield opened
+
+
+async def test_the_backup_after_a_gap_replaces_only_that_of_a_recent_gap(
+    guarded, archive, autojump_clock
+):
+    follower, counts = Following(FlushingClient(guarded), archive, 1e9, 7, None), []
+    hour_s = following.GAPS_MERGE_S
+    for pause_s in (0, 1, hour_s - 1, hour_s - 1, hour_s + 1, 1):
+        await trio.sleep(pause_s)
+        await follower._bridge_gap()
+        counts.append(len(backups_in(archive.folder)))
+    assert counts == [1, 2, 2, 2, 3, 3]
+
+
+@pytest.mark.parametrize(("age_s", "due_s"), [(45, 15), (500, 0), (-500, 60)])
+async def test_a_follower_that_starts_again_counts_from_its_last_backup(
+    guarded, archive, monkeypatch, age_s, due_s
+):
+    client = FlushingClient(guarded)
+    await Following(client, archive, 60, 7, None)._back_up()
+    now_s = archive.newest.summary.taken_ms / 1000 + age_s
+    monkeypatch.setattr(following, "time", SimpleNamespace(time=lambda: now_s))
+    assert Following(client, archive, 60, 7, None)._wait_s() == pytest.approx(due_s)
+
+
+async def test_a_follower_does_not_ask_an_ensemble_for_the_entries_of_its_predecessor(
+    guarded, archive
+):
+    follower = Following(FlushingClient(guarded), archive, 1e9, 7, None)
+    await follower._bridge_gap()
+    (stretch,), machine = stretches_in(archive.folder), guarded.server.machine
+    guarded.run("set /secret later")
+    assert await follower._entries_after(stretch)
+    before = Configuration.decode(machine.configuration)
+    machine.configuration = attrs.evolve(before, ensemble=8).encode()
+    await follower._bridge_gap()
+    assert await follower._entries_after(stretch) is None

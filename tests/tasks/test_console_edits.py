@@ -302,3 +302,33 @@ def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monk
     past.version = lambda zxid: versions[zxid]
     opened, closed = (history(str(tmp_path), "/a", [["world", "anyone"]], n) for n in (1, 2))
     assert ("data" in opened, "data" in closed, closed.get("status")) == (True, False, 403)
+
+
+@pytest.mark.parametrize("change", ["set", "create", "create again"])
+async def test_a_delete_is_refused_after_any_change_below_its_znode(editor, change):
+    for path in ("/a", "/a/b"):
+        editor.create(path)
+    _, preview = await editor.post("preview-delete")
+    if change == "create again":
+        editor.client.send(OpCode.DELETE, DeleteRequest("/a/b", -1))
+    if change == "set":
+        editor.client.set("/a/b", b"theirs")
+    else:
+        editor.create("/a/c" if change == "create" else "/a/b")
+    editor.ensemble.run(100)
+    assert (await editor.refusal("delete", seen=preview["seen"])).startswith("409 somebody")
+    assert editor.record("/a/b")
+
+
+@pytest.mark.parametrize("action", ["save", "delete"])
+async def test_the_revision_is_checked_after_the_replica_has_caught_up(editor, monkeypatch, action):
+    def create_again():
+        editor.client.send(OpCode.DELETE, DeleteRequest("/a", -1))
+        editor.create("/a", b"theirs")
+
+    seen = editor.create("/a")
+    if action == "delete":
+        seen = (await editor.post("preview-delete"))[1]["seen"]
+    just_before(monkeypatch, OpCode.SYNC, create_again)
+    assert (await editor.refusal(action, data=b"", seen=seen)).startswith("409 somebody")
+    assert znode.data_of(editor.record("/a")) == b"theirs"
