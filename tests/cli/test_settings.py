@@ -1,8 +1,12 @@
 """How the commands connect, and what they tell the programs that they run."""
 
 import pytest
+from click.testing import CliRunner
 
+from coord.cli.hold import Holding
+from coord.cli.lock import elect, lock
 from coord.cli.servers import client_config
+from coord.cli.shell.command import shell
 from coord.cli.watch import Watching
 from coord.client import Auth
 
@@ -27,3 +31,25 @@ def test_a_url_for_the_servers_leaves_the_other_variables_in_force(monkeypatch):
     config = client_config("zk://a:1/app?timeout=6s")
     assert config.auth == (Auth("digest", b"ann:secret"),)
     assert config.session_timeout == 6
+
+
+@pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
+def test_lock_and_elect_hold_what_their_options_say(monkeypatch, command, what):
+    made = []
+    monkeypatch.setattr(Holding, "main", lambda self: made.append(self))
+    options = "--hosts a:1 --no-wait --session-timeout 4s --data me --layout kazoo"
+    CliRunner().invoke(command, f"{options} /l -- job --data its", catch_exceptions=False)
+    (run,) = made
+    assert (run.what, run.path, run.command) == (what, "/l", ("job", "--data", "its"))
+    assert (run.wait, run.data, run.layout) == (False, "me", "kazoo")
+    assert run._settings().session_timeout == 4
+
+
+def test_the_shell_takes_only_the_options_before_its_command(monkeypatch, tmp_path):
+    runs, file = [], tmp_path / "history"
+    monkeypatch.setattr(
+        "coord.cli.shell.running.run_shell", lambda *given, as_json: runs.append((*given, as_json))
+    )
+    for words in (["--json", "--history", str(file)], ["set", "--json", "/a", "1"]):
+        CliRunner().invoke(shell, ["--hosts", "a:1", *words], catch_exceptions=False)
+    assert runs == [("a:1", file, (), True), ("a:1", None, ("set", "--json", "/a", "1"), False)]
