@@ -34,7 +34,6 @@ from coord.client.errors import ClientClosed, LockLost
 from coord.client.session_loop import SessionLoop
 from coord.clock import monotonic
 from coord.wire.connection import ClientConnection
-from coord.wire.frames import encode_frame
 from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest
 
@@ -54,7 +53,6 @@ THREAD_NAME = "coord client"
 CLOSERS: list[Callable[[], object]] = []
 """The functions that take step 2."""
 
-_CLOSE = (1).to_bytes(4) + OpCode.CLOSE_SESSION.to_bytes(4, signed=True)
 _MODULE = sys.modules[__name__]
 """At exit Python clears a module's globals only if the module object is still referenced. Without
 this reference, a daemon thread could keep `_farewells` alive, and their finalizers would not
@@ -259,7 +257,8 @@ def _prepare_farewell(loop: SessionLoop) -> Farewell | None:
         return None
     timeout_ms = round(session.timeout * 1000)
     resume = ConnectRequest(0, 0, timeout_ms, session.id, session.password, read_only=False)
-    frames = (ClientConnection().connect_frame(resume), encode_frame(_CLOSE))
+    wire = ClientConnection()
+    frames = (wire.connect_frame(resume), wire.encode_request(1, OpCode.CLOSE_SESSION))
     with suppress(OSError), socket.socket(plain.socket.family) as link:
         link.settimeout(FAREWELL_SECONDS)
         link.connect(plain.socket.getpeername())

@@ -76,6 +76,21 @@ class ReplyLost(ConnectionLoss):
         self.session = session
 
 
+class MultiFailed(Exception):
+    """Nothing was applied, because one of the writes failed. Users get that write's `error`."""
+
+    def __init__(self, place: int, error: ZooKeeperError) -> None:
+        super().__init__(f"operation {place + 1} of a multi: {error!r}")
+        self.place = place
+        """The position of the failed write, from 0."""
+        self.error = error
+
+    def raise_unless(self, *expected: type[ZooKeeperError]) -> None:
+        """Raise the error of the failed write, unless the caller expects it."""
+        if not isinstance(self.error, expected):
+            raise self.error from None
+
+
 class PicklableError(Exception):
     """An error whose attributes survive pickling, as in a process pool.
 

@@ -9,6 +9,7 @@ within the gap shows only as a change of its parent.
 
 from collections import deque
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from coord.client.calls import Calls
@@ -61,7 +62,7 @@ class Events(Iteration[Event | Resynced]):
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         self._stream = EventQueue(path, recursive=recursive)
         calls.listen(self._stream)
-        super().__init__(calls, path)
+        super().__init__(calls, path, partial(calls.watches.leave, self._stream))
         self._has_begun = False
 
     async def _next(self) -> Event | Resynced:
@@ -76,9 +77,6 @@ class Events(Iteration[Event | Resynced]):
         resynced = Resynced(gap=self._has_begun)
         self._has_begun = True
         return resynced
-
-    def _leave(self) -> None:
-        self._calls.watches.leave(self._stream)
 
 
 class QueueingFeed(Feed):
@@ -127,7 +125,7 @@ class FilledEvents(Iteration[Event | Resynced]):
 
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         self._feed = QueueingFeed(calls, path, recursive=recursive)
-        super().__init__(calls, path)
+        super().__init__(calls, path, self._feed.leave)
         self._own = calls.user_path(path)
         self._shown: dict[str, Known] | None = None
         self._found: deque[Event | Resynced] = deque()
@@ -196,9 +194,6 @@ class FilledEvents(Iteration[Event | Resynced]):
         if below == "/":
             return self._own
         return below if self._own == "/" else self._own + below
-
-    def _leave(self) -> None:
-        self._feed.leave()
 
 
 def differences(

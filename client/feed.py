@@ -19,15 +19,7 @@ from coord.client.mirror import Mirror, Need, ZnodeRead
 from coord.client.watch_registry import Change, EventListener
 from coord.client.znodes import Stat, Znode
 from coord.wire.connection import Reply
-from coord.wire.errors import (
-    NoAuth,
-    NoNode,
-    SessionExpired,
-    SessionMoved,
-    ThrottledOp,
-    Unimplemented,
-    error_for,
-)
+from coord.wire.errors import NoAuth, NoNode, ThrottledOp, Unimplemented, error_for
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.requests import (
     AddWatchRequest,
@@ -56,7 +48,6 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
     Need.NAMES: (OpCode.GET_CHILDREN2, GetChildren2Request, WatcherType.CHILDREN),
 }
 """For each thing that the mirror may need: the request, and the kind of watch that it can set."""
-_LEAVING = (SessionExpired.code, SessionMoved.code)
 
 
 async def add_watch(calls: Calls, listener: EventListener) -> None:
@@ -177,7 +168,7 @@ class Feed(EventListener):
             connection.post(Pending(opcode, request(path, watch), then))
 
     def _receive(self, era: int, read: ZnodeRead, reply: Reply) -> None:
-        if era != self.mirror.era or reply.error in _LEAVING:
+        if era != self.mirror.era:
             return
         self._largest = max(self._largest, len(reply.body))
         self._reads_max = min(

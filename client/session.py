@@ -186,7 +186,7 @@ class Watchdog:
         self._clock = clock
         self._session: Session | None = None
         self._news = trio.Event()
-        self._lookout = Lookout()
+        self.lookout = Lookout()
 
     def hold(self, hold: Hold, session: Session) -> None:
         """Watch a hold, or lose it at once if its session has ended."""
@@ -195,7 +195,7 @@ class Watchdog:
             return
         session.holds.add(hold)
         self._session = session
-        self._lookout.look(is_needed=True)
+        self.lookout.look(is_needed=True)
         self._news.set()
 
     async def run(self) -> None:
@@ -204,15 +204,11 @@ class Watchdog:
             while True:
                 self._news = trio.Event()
                 seconds = self._look()
-                self._lookout.look(is_needed=seconds < math.inf)
+                self.lookout.look(is_needed=seconds < math.inf)
                 with trio.move_on_after(seconds):
                     await self._news.wait()  # a new hold may be due before the others
         finally:
-            self._lookout.end()
-
-    def explain(self, reason: str) -> str:
-        """Return the reason, with the line that blocked Trio if one did."""
-        return self._lookout.explain(reason)
+            self.lookout.end()
 
     def _look(self) -> float:
         session = self._session
@@ -220,7 +216,7 @@ class Watchdog:
             return math.inf
         now = self._clock()
         left = {each: session.proofs.deadline(each.prove) - now for each in session.holds}
-        reason = self.explain("no server proved in time that the session lives")
+        reason = self.lookout.explain("no server proved in time that the session lives")
         for each, seconds in left.items():
             if seconds <= 0:
                 each.lose(reason)

@@ -47,7 +47,7 @@ from coord.client.errors import (
 from coord.client.instruments import Call, Instrument, Instruments, State
 from coord.client.logs import LibraryLog
 from coord.client.servers import ServerList, Unreachable
-from coord.client.session import Clock, ExportedSession, Hold, Prove, Session, Watchdog
+from coord.client.session import Clock, ExportedSession, Prove, Session, Watchdog
 from coord.client.watch_registry import WatchRegistry
 from coord.frozen import frozen
 from coord.jute import EncodeError
@@ -95,7 +95,7 @@ class SessionLoop:
         """The latest session, even if it has ended; None before the first."""
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
-        self._watchdog = Watchdog(clock)
+        self.watchdog = Watchdog(clock)
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
         self.since = trio.current_time()
@@ -151,15 +151,11 @@ class SessionLoop:
                 else:
                     await self._aside(SessionConnection.post_ping, session)
 
-    def hold(self, hold: Hold, session: Session) -> None:
-        """Have a hold end when its session can no longer be proved alive."""
-        self._watchdog.hold(hold, session)
-
     def too_old(self) -> str:
         """Return the reason to give for a hold that has no recent proof."""
         if self.is_forked:
             return "this is a fork of the process that holds it"
-        return self._watchdog.explain("its proof is too old")
+        return self.watchdog.lookout.explain("its proof is too old")
 
     async def add_auth(self, scheme: str, credential: bytes) -> None:
         """Send a credential, and keep it for later connections."""
@@ -463,7 +459,7 @@ class SessionLoop:
     async def run(self) -> None:
         """Keep a session until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watchdog.run)
+            nursery.start_soon(self.watchdog.run)
             while self._failure is None:
                 search = trio.CancelScope()
                 nursery.start_soon(self.servers.complain, search)

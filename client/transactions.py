@@ -1,8 +1,9 @@
 """Several requests at once: transactions of writes, snapshots of reads, and batches."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from copy import copy
+from functools import partial
 from typing import Any, Generic, Protocol, Self, TypeVar, cast
 from weakref import ref
 
@@ -11,13 +12,14 @@ import attrs
 from coord import jute
 from coord.client.calls import Calls, acls_of, create_flag, ms_of_ttl
 from coord.client.connection import Decode, Pending
-from coord.client.errors import OutcomeUnknown, ReplyLost, refusal
+from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.logs import LibraryLog
 from coord.client.scopes import Forgettable
+from coord.client.session import Session
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
 from coord.wire.errors import NodeExists, NoNode, RuntimeInconsistency, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
+from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl
 from coord.wire.requests import (
@@ -102,18 +104,21 @@ def _guard(given: object) -> Guard:
     return given
 
 
-def first_failure(
-    request: MultiRequest, reply: MultiReply, calls: Calls
-) -> tuple[int, ZooKeeperError] | None:
-    """Return the position and the error of the operation that made a transaction fail, if any."""
-    for place, result in enumerate(reply.results):
-        code = result.reply.code if isinstance(result.reply, ErrorReply) else 0
-        if code not in (0, RuntimeInconsistency.code):
-            operation = request.operations[place]
-            if isinstance(operation, Standing):
-                code = NoNode.code  # any failure means that the hold has ended
-            return place, refusal(code, operation.request, calls.user_path)
-    return None
+async def commit(
+    calls: Calls, *operations: MultiOperation, session: Session | None = None
+) -> list[Any]:
+    """Apply all writes and return their replies; raise MultiFailed if none was applied.
+
+    Raises ReplyLost if the outcome is unknown.
+    """
+    answer: MultiReply = await calls.write(OpCode.MULTI, MultiRequest(operations), session)
+    replies = [result.reply for result in answer.results]
+    for place, reply in enumerate(replies):
+        if isinstance(reply, ErrorReply) and reply.code not in (0, RuntimeInconsistency.code):
+            # Any failure of a guard's check means that the hold has ended.
+            code = NoNode.code if isinstance(operations[place], Standing) else reply.code
+            raise MultiFailed(place, refusal(code, operations[place].request, calls.user_path))
+    return replies
 
 
 class Collector(Forgettable, Generic[Item]):
@@ -183,8 +188,11 @@ class Transaction(Collector[MultiOperation]):
 
     forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
 
-    def __init__(self, calls: Calls, full: Paths) -> None:
+    def __init__(
+        self, calls: Calls, full: Paths, send: Callable[..., Awaitable[list[Any]]] | None = None
+    ) -> None:
         super().__init__(calls, full)
+        self._send = send or partial(commit, calls)
         self._guards: list[Guard] = []
         self.results: list[str | Stat | None] = []
         """After the commit, what `commit` returned."""
@@ -257,23 +265,22 @@ class Transaction(Collector[MultiOperation]):
         guard whose hold has ended raises NoNode; `held.transaction()` raises LockLost instead.
         """
         self.is_used = True
-        request = MultiRequest(tuple(self._items))
+        writes = tuple(self._items)
         for guard in self._guards:
             guard.demand(self._calls)
         try:
-            reply: MultiReply = await self._calls.write(OpCode.MULTI, request)
+            replies = await self._send(*writes)
         except ReplyLost as lost:
             raise OutcomeUnknown("transaction", "") from lost
-        if failed := first_failure(request, reply, self._calls):
-            place, error = failed
-            operation = request.operations[place]
+        except MultiFailed as failed:
+            operation = writes[failed.place]
             path = self._calls.user_path(getattr(operation.request, "path", ""))
-            error.add_note(
-                f"operation {place + 1} of {len(request.operations)}"
+            failed.error.add_note(
+                f"operation {failed.place + 1} of {len(writes)}"
                 f" ({operation.opcode.name.lower()} {path}); nothing was done"
             )
-            raise error
-        answered = zip(self._items, reply.results, strict=False)
+            raise failed.error from None
+        answered = zip(writes, replies, strict=False)
         self.results = [self._result(r) for each, r in answered if not isinstance(each, Standing)]
         return self.results
 
@@ -285,8 +292,7 @@ class Transaction(Collector[MultiOperation]):
         if exc is None:
             await self.commit()
 
-    def _result(self, result: MultiResult) -> str | Stat | None:
-        reply: Any = result.reply
+    def _result(self, reply: object) -> str | Stat | None:
         if isinstance(reply, CreateReply | Create2Reply):
             return self._calls.user_path(reply.path)
         return Stat.of(reply.stat) if isinstance(reply, SetDataReply) else None
@@ -298,14 +304,6 @@ class Transaction(Collector[MultiOperation]):
 READS = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN})
 """Requests that a batch retries when their reply was lost."""
 
-METHODS = {
-    OpCode.GET_DATA: "get",
-    OpCode.EXISTS: "exists",
-    OpCode.GET_CHILDREN: "get_children",
-    OpCode.CREATE: "create",
-    OpCode.SET_DATA: "set",
-    OpCode.DELETE: "delete",
-}
 HARMLESS = {OpCode.CREATE: NodeExists.code, OpCode.DELETE: NoNode.code}
 """Failures that need no warning: the znode exists already, or is gone already."""
 
@@ -337,7 +335,8 @@ class Answer(Pending, Generic[Result]):
         try:
             return cast("Result", self.decoded(self._decode, self._own))
         except ReplyLost as lost:
-            raise OutcomeUnknown(METHODS[self.opcode], self._own(self.path)) from lost
+            method = self.opcode.name.lower().removesuffix("_data")
+            raise OutcomeUnknown(method, self._own(self.path)) from lost
         except NoNode:
             if self.opcode == OpCode.EXISTS:
                 return cast("Result", None)

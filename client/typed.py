@@ -29,31 +29,28 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, get_args, get_
 import attrs
 
 from coord.client.calls import Calls
-from coord.client.errors import PicklableError, ReplyLost
+from coord.client.errors import MultiFailed, PicklableError, ReplyLost
 from coord.client.lost_replies import LostWrite
 from coord.client.operations import Operations
 from coord.client.recipes import multi, once
 from coord.client.recipes.lines import Lines
-from coord.client.recipes.multi import MultiFailed
 from coord.client.transactions import Guard, demanded
 from coord.client.watches import Iteration, Watch
 from coord.client.znodes import Stat
 from coord.frozen import frozen
-from coord.lazy import LazyModule
+from coord.lazy import LazyModule, json
 from coord.wire.errors import BadVersion
 from coord.wire.multi import MultiOperation
 from coord.wire.records import Acl
 
 if TYPE_CHECKING:
     import dataclasses
-    import json
 
     import cattrs
     import cattrs.preconf.json
 else:  # importing them takes a tenth of a program's start, and most programs need none
     cattrs = LazyModule("cattrs", "preconf.json")
     dataclasses = LazyModule("dataclasses")
-    json = LazyModule("json")
 
 T = TypeVar("T")
 
@@ -341,7 +338,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         self._cls = cls
         self._codec = codec
         self._last_good: Settings | None = None
-        super().__init__(calls, full)
+        super().__init__(calls, full, self._watch.stop)
 
     async def _next(self) -> Settings | BadConfig[Settings]:
         znode = await self._watch.__anext__()
@@ -355,9 +352,6 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
                 return self._last_good
         stat = None if znode is None else znode.stat
         return BadConfig(self._named, problems, self._last_good, stat)
-
-    def _leave(self) -> None:
-        self._watch.stop()
 
 
 # One znode.
@@ -456,8 +450,7 @@ class Typed(Generic[T]):
         """
         guards = demanded(guard, self._calls)
         operation = once.Operation(self._calls, self._full, "update")
-        turn = await self._lines.take(f"{self._full} for a change", alone=True, wait=True)
-        try:
+        with await self._lines.take(f"{self._full} for a change", alone=True, wait=True):
             while True:
                 found = since or await self.get()
                 value: T = change if since else change(found.value)
@@ -470,8 +463,6 @@ class Typed(Generic[T]):
                 except BadVersion:
                     if since is not None:
                         raise
-        finally:
-            turn.leave()
 
     def watch(self) -> ConfigWatch[T]:
         """Iterate over its states, as `zk.config` does: the value, or a BadConfig.

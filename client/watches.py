@@ -8,6 +8,8 @@ with` around it. The client removes the server's watch soon after. Closing an it
 loop over it in another task or thread.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
@@ -26,9 +28,11 @@ class Iteration(Generic[Item]):
 
     _is_closed = True
 
-    def __init__(self, calls: Calls, path: str) -> None:
+    def __init__(self, calls: Calls, path: str, leave: Callable[[], object] = lambda: None) -> None:
+        """`leave` gives up the watch. If it referred to `self`, dropping would not stop at once."""
         self._calls = calls
         self._path = path
+        self._leave = leave
         self._is_closed = False
         self._returned: list[Item] = []
         self._waiting: set[trio.CancelScope] = set()
@@ -79,8 +83,6 @@ class Iteration(Generic[Item]):
     async def _next(self) -> Item:
         raise NotImplementedError
 
-    def _leave(self) -> None: ...
-
 
 class ZnodeWatch(Iteration[Item | None]):
     """Reads one znode after each change; yields None while it is missing."""
@@ -89,8 +91,8 @@ class ZnodeWatch(Iteration[Item | None]):
 
     def __init__(self, calls: Calls, path: str) -> None:
         self._waiter = calls.watches.wait_for(path, self._kind)
-        super().__init__(calls, path)
-        self._last_key: tuple[int, ...] | None = None
+        super().__init__(calls, path, partial(calls.watches.leave, self._waiter))
+        self._last_key: object = None
 
     async def _next(self) -> Item | None:
         while True:
@@ -105,10 +107,7 @@ class ZnodeWatch(Iteration[Item | None]):
                 self._last_key = key
                 return item
 
-    def _leave(self) -> None:
-        self._calls.watches.leave(self._waiter)
-
-    async def _read_or_none(self) -> tuple[Item | None, tuple[int, ...]]:
+    async def _read_or_none(self) -> tuple[Item | None, object]:
         while True:
             try:
                 return await self._read()
@@ -116,7 +115,7 @@ class ZnodeWatch(Iteration[Item | None]):
                 if await self._calls.exists(self._path, watch=True) is None:
                     return None, ()
 
-    async def _read(self) -> tuple[Item, tuple[int, ...]]:
+    async def _read(self) -> tuple[Item | None, object]:
         """Read with a watch. Return the state, and a key that differs for each state."""
         raise NotImplementedError
 
@@ -126,7 +125,7 @@ class Watch(ZnodeWatch[Znode]):
 
     _kind = WatcherType.DATA
 
-    async def _read(self) -> tuple[Znode, tuple[int, ...]]:
+    async def _read(self) -> tuple[Znode, object]:
         znode = await self._calls.get(self._path, watch=True)
         return znode, writing(znode.stat)
 
@@ -136,7 +135,7 @@ class ChildrenWatch(ZnodeWatch[list[str]]):
 
     _kind = WatcherType.CHILDREN
 
-    async def _read(self) -> tuple[list[str], tuple[int, ...]]:
+    async def _read(self) -> tuple[list[str], object]:
         names, stat = await self._calls.children(self._path, watch=True)
         names.sort()
         return names, (stat.czxid, stat.pzxid, hash(tuple(names)))
@@ -147,13 +146,10 @@ class TreeWatch(Iteration[Tree]):
 
     def __init__(self, calls: Calls, path: str) -> None:
         self._feed = Feed(calls, path)
-        super().__init__(calls, path)
+        super().__init__(calls, path, self._feed.leave)
         self._seen = 0
 
     async def _next(self) -> Tree:
         await self._feed.advance(self._seen)
         self._seen = self._feed.mirror.published
         return self._feed.mirror.tree()
-
-    def _leave(self) -> None:
-        self._feed.leave()

@@ -54,8 +54,11 @@ class _LazyPattern:
 
 
 if TYPE_CHECKING:
+    import json as json
+
     lazy_pattern = re.compile
 else:
+    json = LazyModule("json")
     lazy_pattern = _LazyPattern
 
 

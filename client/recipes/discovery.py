@@ -21,7 +21,7 @@ import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import attrs
 import trio
@@ -31,12 +31,7 @@ from coord.client.calls import Calls
 from coord.client.scopes import scope
 from coord.client.waiting import waiting_for
 from coord.frozen import define, frozen
-from coord.lazy import LazyModule
-
-if TYPE_CHECKING:
-    import json
-else:
-    json = LazyModule("json")
+from coord.lazy import json
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, at random, the least busy, or always the same for a key.

@@ -16,15 +16,13 @@ import trio
 from attrs.validators import ge, gt
 
 from coord.client.calls import until_answered
-from coord.client.errors import ClientClosed, LockLost, ReplyLost
+from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import ELECTIONS
 from coord.client.recipes.locks import Held
-from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.queue import Queue
-from coord.client.watch_registry import Waiter
-from coord.client.watches import Iteration
+from coord.client.watches import ZnodeWatch
 from coord.frozen import define, frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
@@ -199,60 +197,40 @@ class Leader:
     """The fencing token of its term."""
 
 
-class Observation(Iteration[Leader | None]):
+class Observation(ZnodeWatch[Leader]):
     """Yields the leader after each change; None while there is none.
 
     It watches one znode at a time: the leader's, or the parent while the queue is empty. Contenders
     that join or leave further back therefore wake nobody.
     """
 
+    _kind = WatcherType.CHILDREN
+
     def __init__(self, queue: Queue) -> None:
-        self._queue = queue
-        self._watches = queue.calls.watches
-        self._node: str | None = None
-        self._waiter: Waiter = self._watches.wait_for(queue.parent, WatcherType.CHILDREN)
-        self._last: object = object()  # differs from every leader, and from None
         super().__init__(queue.calls, queue.parent)
+        self._queue = queue
+        self._node: str | None = None
 
-    async def _next(self) -> Leader | None:
+    async def _read(self) -> tuple[Leader | None, object]:
         while True:
-            await self._waiter.wait()
-            self._waiter.lower_flag()
-            try:
-                leader = await self._look()
-            except BaseException:
-                self._waiter.raise_flag()  # the next call must still see the change
-                raise
-            if leader != self._last:
-                self._last = leader
-                return leader
-
-    async def _look(self) -> Leader | None:
-        calls, parent = self._queue.calls, self._queue.parent
-        while True:
-            if self._node and (znode := await calls.find(self._node, watch=True)):
-                return Leader(znode.data, znode.stat.czxid)
+            if self._node and (znode := await self._calls.find(self._node, watch=True)):
+                leader = Leader(znode.data, znode.stat.czxid)
+                return leader, leader
             self._node = None
             if contenders := await self._queue.contenders():
-                self._node = f"{parent}/{contenders[0].name}"
+                self._node = f"{self._path}/{contenders[0].name}"
                 self._turn_to(self._node, WatcherType.DATA)
                 continue
-            self._turn_to(parent, WatcherType.CHILDREN)
-            try:
-                names, _ = await calls.children(parent, watch=True)
-                if not self._queue.layout.contenders(names):
-                    return None
-            except NoNode:
-                if await calls.exists(parent, watch=True) is None:
-                    return None
+            self._turn_to(self._path, WatcherType.CHILDREN)
+            names, _ = await self._calls.children(self._path, watch=True)
+            if not self._queue.layout.contenders(names):
+                return None, ()
 
     def _turn_to(self, path: str, kind: WatcherType) -> None:
-        self._watches.leave(self._waiter)
-        self._waiter = self._watches.wait_for(path, kind)
+        self._leave()
+        self._waiter = self._calls.watches.wait_for(path, kind)
         self._waiter.lower_flag()
-
-    def _leave(self) -> None:
-        self._watches.leave(self._waiter)
+        self._leave = partial(self._calls.watches.leave, self._waiter)
 
 
 async def run_leader(

@@ -37,11 +37,10 @@ import attrs
 import trio
 
 from coord.client.calls import Calls, once_permitted, until_answered
-from coord.client.errors import CLOSED, ClientClosed, LockLost, ReplyLost
+from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost
 from coord.client.recipes import lease_holder, multi
 from coord.client.recipes.holding import Acquirer, BaseHold
 from coord.client.recipes.leftovers import Place
-from coord.client.recipes.multi import MultiFailed
 from coord.client.recipes.queue import Queue
 from coord.client.scopes import scope
 from coord.client.session import DRIFT, MARGIN

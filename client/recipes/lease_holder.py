@@ -14,18 +14,12 @@ takes a lease that is still held. The holder finds out at its next renewal.
 """
 
 import datetime
-from typing import TYPE_CHECKING
 
 from coord.client.calls import Calls
 from coord.client.recipes import multi
 from coord.client.znodes import Znode
-from coord.lazy import LazyModule
+from coord.lazy import json
 from coord.wire.multi import MultiOperation
-
-if TYPE_CHECKING:
-    import json
-else:
-    json = LazyModule("json")
 
 _VERSION = 1
 """The version of kazoo's format."""

@@ -9,6 +9,7 @@ the holder's child task asks for the same lock, the task waits and a warning nam
 """
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 
 import attrs
 import trio
@@ -69,8 +70,8 @@ class _Line:
 
 
 @define(eq=False)
-class Turn:
-    """One task's position in a line."""
+class Turn(AbstractContextManager["Turn"]):
+    """One task's position in a line, until `leave` or the end of a `with` block."""
 
     _lines: dict[str, _Line]
     _path: str
@@ -86,6 +87,9 @@ class Turn:
     def may_await(self, waiter: "Turn") -> bool:
         """Whether this holder may depend on the waiter: it started it, or waits for a thread."""
         return id(self.asker.who) in waiter.parents or self.asker.waits_for_a_thread()
+
+    def __exit__(self, *_exception: object) -> None:
+        self.leave()
 
     def leave(self) -> None:
         """Leave the line, and admit the next task."""

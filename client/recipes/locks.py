@@ -117,7 +117,7 @@ class Held(BaseHold):
 
     def _start_watching(self) -> None:
         nursery = self._source.nursery
-        self._calls.loop.hold(self, self.session)
+        self._calls.loop.watchdog.hold(self, self.session)
         nursery.start_soon(self._watch_znodes, self._watching)
         if isinstance(self._place, Sweeping):
             nursery.start_soon(self._place.patrol, self._calls, self._patrolling)

@@ -306,7 +306,7 @@ class Members(Iteration[dict[str, bytes]]):
     def __init__(self, calls: Calls, path: str) -> None:
         self._states = TreeWatch(calls, path)
         self._last: dict[str, bytes] | None = None
-        super().__init__(calls, path)
+        super().__init__(calls, path, self._states.stop)
 
     async def _next(self) -> dict[str, bytes]:
         while True:
@@ -315,6 +315,3 @@ class Members(Iteration[dict[str, bytes]]):
             if members != self._last:
                 self._last = members
                 return dict(members)
-
-    def _leave(self) -> None:
-        self._states.stop()

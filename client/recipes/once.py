@@ -25,13 +25,12 @@ import attrs
 
 from coord.client import lost_replies
 from coord.client.calls import Calls
-from coord.client.errors import ClientClosed, OutcomeUnknown, ReplyLost
+from coord.client.errors import ClientClosed, MultiFailed, OutcomeUnknown, ReplyLost
 from coord.client.recipes import multi
-from coord.client.recipes.multi import MultiFailed
 from coord.client.znodes import Stat, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
-from coord.wire.multi import MultiOperation, MultiResult
+from coord.wire.multi import MultiOperation
 from coord.wire.numbers import OpCode
 from coord.wire.requests import DeleteRequest, SetDataReply, SetDataRequest
 
@@ -55,8 +54,8 @@ class Done:
     """The data that the successful attempt stored in the mark."""
     time_ms: int
     """Its time by the servers' clock; 0 if unknown, because none of the writes was a set."""
-    results: tuple[MultiResult, ...] = ()
-    """The results of the writes; () when the reply was lost."""
+    replies: list[Any] = attrs.field(factory=list)
+    """The replies to the writes; none if the reply was lost."""
 
 
 @define(eq=False)
@@ -119,17 +118,15 @@ class Operation:
         # The mark comes first. If an earlier attempt was applied, the multi fails at the mark, and
         # not at a version that the attempt has changed.
         try:
-            _, *results = await multi.commit(self.calls, multi.create(self.mark, note), *operations)
+            _, *replies = await multi.commit(self.calls, multi.create(self.mark, note), *operations)
         except ReplyLost as lost:
             return await self._look(lost)
         except MultiFailed as failed:
             if failed.place > 0 or not isinstance(failed.error, NodeExists):
                 raise MultiFailed(failed.place - 1, failed.error) from None
             return await self._read()
-        for result in results:
-            if isinstance(result.reply, SetDataReply):
-                return Done(note, result.reply.stat.mtime, tuple(results))
-        return Done(note, 0, tuple(results))
+        times = (reply.stat.mtime for reply in replies if isinstance(reply, SetDataReply))
+        return Done(note, next(times, 0), replies)
 
     async def _look(self, lost: ReplyLost) -> Done:
         own = self.calls.user_path(self.folder)

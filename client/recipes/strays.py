@@ -15,29 +15,23 @@ again. The guard is deleted `QUIET_MS` after the last moment at which such a wai
 """
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 import attrs
 import trio
 
 from coord.client.calls import Calls
-from coord.client.errors import ClientClosed, ReplyLost
+from coord.client.errors import ClientClosed, MultiFailed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi
 from coord.client.recipes.layouts import LOCKS, Contender, Layout, is_surely_go, may_be_go
 from coord.client.recipes.leftovers import Place
-from coord.client.recipes.multi import MultiFailed
 from coord.client.watch_registry import Waiter, WatchSet
 from coord.frozen import define, frozen
-from coord.lazy import LazyModule
+from coord.lazy import json
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import WatcherType
-
-if TYPE_CHECKING:
-    import json
-else:
-    json = LazyModule("json")
 
 GUARD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
 """Go's error message quotes this name. It begins with a letter, so Curator sorts it last."""

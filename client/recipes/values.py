@@ -18,9 +18,9 @@ from inspect import isawaitable
 
 from coord.client.arguments import refuse_fraction, refuse_odd_data
 from coord.client.calls import Calls
+from coord.client.errors import MultiFailed
 from coord.client.recipes import once
 from coord.client.recipes.lines import Lines
-from coord.client.recipes.multi import MultiFailed
 from coord.client.transactions import Guard, demanded
 from coord.wire.errors import BadVersion, NoNode
 
@@ -84,8 +84,7 @@ class Value:
         """Apply a change and return the new value; None if the function returned None."""
         operation = once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
-        turn = await self._lines.take(f"{self._path} for a change", alone=True, wait=True)
-        try:
+        with await self._lines.take(f"{self._path} for a change", alone=True, wait=True):
             while True:
                 znode = await self._calls.get_or_create(self._path)
                 after = change(znode.data)
@@ -102,8 +101,6 @@ class Value:
                     if 0 <= failed.place < len(guards):
                         raise failed.error from None
                     failed.raise_unless(BadVersion, NoNode)
-        finally:
-            turn.leave()
 
 
 class Counter:

@@ -38,14 +38,12 @@ import attrs
 import trio
 
 from coord.client.calls import Calls
-from coord.client.connection import Decode
-from coord.client.errors import ClientClosed, LockLost, ReplyLost
+from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost
 from coord.client.logs import LibraryLog
 from coord.client.recipes import multi, once
 from coord.client.recipes.holding import Acquirer
 from coord.client.recipes.leftovers import SharedName
 from coord.client.recipes.locks import Held
-from coord.client.recipes.multi import MultiFailed
 from coord.client.scopes import scope
 from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
@@ -58,13 +56,12 @@ from coord.wire.errors import (
     NodeExists,
     NoNode,
     NotEmpty,
-    RuntimeInconsistency,
     SessionExpired,
     ZooKeeperError,
 )
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest, MultiResult
+from coord.wire.multi import MultiOperation
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import CheckRequest, DeleteRequest, ErrorReply, SetDataReply
+from coord.wire.requests import CheckRequest, DeleteRequest
 
 _log = LibraryLog("recipes.work_queue")
 
@@ -183,10 +180,13 @@ class Claim(Held):
         reply the results are []; OutcomeUnknown is raised if not even the outcome can be found out.
         """
         self._demand_block()
-        calls = _Finishing(self._calls.loop, self._calls.watches, claim=self)
-        return Transaction(calls, self._source.full)
+        return Transaction(self._calls, self._source.full, self._settle_in_block)
 
-    async def settle(self, *writes: MultiOperation) -> tuple[MultiResult, ...]:
+    async def _settle_in_block(self, *writes: MultiOperation) -> list[Any]:
+        self._demand_block()
+        return await self.settle(*writes)
+
+    async def settle(self, *writes: MultiOperation) -> list[Any]:
         """Delete the entry, together with some writes. For the client's own use.
 
         Raise LockLost when the claim is lost, MultiFailed when one of the writes failed.
@@ -207,7 +207,7 @@ class Claim(Held):
         self._place.done.set()
         return results
 
-    async def _end(self) -> tuple[MultiResult, ...]:
+    async def _end(self) -> list[Any]:
         """Delete the entry. After a lost reply, assume success if entry and claim are both gone."""
         claimed, session = self._place, self.session
         while True:
@@ -221,9 +221,9 @@ class Claim(Held):
                     raise self._error("its znode was deleted") from None
             except MultiFailed as failed:
                 raise self._taken_over(failed) from None
-            return ()
+            return []
 
-    async def _end_with(self, writes: tuple[MultiOperation, ...]) -> tuple[MultiResult, ...]:
+    async def _end_with(self, writes: tuple[MultiOperation, ...]) -> list[Any]:
         """Delete the entry with some writes. After a lost reply, a mark shows whether we did."""
         finish = once.Operation(self._calls, f"{self._source.root}/marks", "finish")
         own = self._place.deletes
@@ -241,7 +241,7 @@ class Claim(Held):
                 if failed.place < len(own):
                     raise self._taken_over(failed) from None
                 raise MultiFailed(failed.place - len(own), failed.error) from None
-            return done.results[len(own) :]
+            return done.replies[len(own) :]
 
     def _taken_over(self, failed: MultiFailed) -> LockLost:
         return self._error(f"another worker has claimed the entry: {failed.error!r}")
@@ -254,31 +254,6 @@ class Claim(Held):
             with suppress(MultiFailed):
                 await self.settle(multi.create(f"{folder}/{self._place.name}", self.data))
                 self._source.warn_of_dead(f"{folder}/{self._place.name}", self.attempt)
-
-
-@frozen
-class _Finishing(Calls):
-    """Sends a transaction together with the delete of a claimed entry."""
-
-    claim: Claim = attrs.field(kw_only=True)
-
-    async def write(
-        self,
-        opcode: OpCode,
-        request: Any,
-        session: Session | None = None,  # noqa: ARG002  (that of the claim)
-        decode: Decode | None = None,  # noqa: ARG002  (a transaction takes the record)
-    ) -> Any:
-        """Send the writes with the deletes; return a reply that has only the writes' results."""
-        assert opcode == OpCode.MULTI
-        self.claim._demand_block()  # noqa: SLF001
-        operations: MultiRequest = request
-        try:
-            return MultiReply(await self.claim.settle(*operations.operations))
-        except MultiFailed as failed:
-            codes = [0] * failed.place + [failed.error.code]
-            codes += [RuntimeInconsistency.code] * (len(operations.operations) - len(codes))
-            return MultiReply(tuple(MultiResult(OpCode.ERROR, ErrorReply(c)) for c in codes))
 
 
 @frozen
@@ -311,11 +286,8 @@ class Claims(Acquirer):
         """Claim an entry. One task of a client looks for work; the others wait in line."""
         if not wait:
             return await self._acquire(wait=False)
-        turn = await self.lines.take(f"{self.root} for work", alone=True, wait=True)
-        try:
+        with await self.lines.take(f"{self.root} for work", alone=True, wait=True):
             return await self._acquire(wait=True)
-        finally:
-            turn.leave()
 
     async def _acquire(self, *, wait: bool) -> Claimed:
         with WatchSet(self.calls.watches) as watched:
@@ -421,8 +393,7 @@ class Claims(Acquirer):
                     claimed.token = found.stat.czxid
                     return found.data == marker
             else:
-                assert isinstance(counted.reply, SetDataReply)
-                claimed.token = counted.reply.stat.mzxid
+                claimed.token = counted.stat.mzxid
                 return True
 
     async def _lost_race(self, failed: MultiFailed) -> None:

@@ -20,17 +20,13 @@ def decided_by(seed: int) -> Iterator[random.Random]:
     scheduler: random.Random = trio_run._r  # noqa: SLF001 - Trio has no public way to seed it
     states = random.getstate(), scheduler.getstate()
     was_determined = trio_run._ALLOW_DETERMINISTIC_SCHEDULING  # noqa: SLF001
-    _let_trio_sort_tasks(wanted=True)
+    # Without this setting, the order of tasks depends on their addresses in memory.
+    vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = True
     random.seed(f"random {seed}")
     scheduler.seed(f"scheduler {seed}")
     try:
         yield random.Random(f"ensemble {seed}")
     finally:
-        _let_trio_sort_tasks(wanted=was_determined)
+        vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = was_determined
         random.setstate(states[0])
         scheduler.setstate(states[1])
-
-
-def _let_trio_sort_tasks(*, wanted: bool) -> None:
-    """Without sorting, the order of tasks depends on their addresses in memory."""
-    vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = wanted

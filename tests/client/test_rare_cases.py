@@ -401,11 +401,9 @@ async def test_a_watch_gives_up_what_it_has_registered_while_it_was_being_closed
             registered.append("/a")
             await trio.lowlevel.checkpoint()
 
-        def _leave(self):
-            registered.clear()
-
     registered = []
-    assert ([each async for each in RegisteringLate(zk._calls, "/a")], registered) == ([], [])
+    late = RegisteringLate(zk._calls, "/a", registered.clear)
+    assert ([each async for each in late], registered) == ([], [])
 
 
 def test_a_watch_that_went_with_that_of_a_listener_is_not_removed_again():

@@ -3,7 +3,7 @@
 import pytest
 
 from coord import client
-from coord.client.recipes.multi import MultiFailed
+from coord.client.errors import MultiFailed
 
 
 def test_only_an_unexpected_failure_is_raised():
