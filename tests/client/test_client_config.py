@@ -143,6 +143,17 @@ def test_what_env_files_and_secrets_put_around_a_value_is_no_part_of_it(around):
     assert (config.hosts, config.tls) == (EXPECTED.hosts, EXPECTED.tls)
 
 
+@pytest.mark.parametrize("around", ["%s", '"%s"', "'%s'\r\n"])
+def test_a_password_keeps_its_last_blank(around):
+    environ = {"COORD_HOSTS": "a", "COORD_AUTH": around % "digest:ann:secret "}
+    assert ClientConfig.from_env(environ).auth[0].credential == b"ann:secret "
+
+
+def test_the_chroot_is_cut_only_from_paths_below_it():
+    own, paths = ClientConfig("a/zoo").hosts.user_path, ["/zoo", "/zoo/a", "/zookeeper/config", ""]
+    assert [own(path) for path in paths] == ["/", "/a", "/zookeeper/config", ""]
+
+
 def test_an_empty_variable_is_one_that_is_not_set_and_a_url_goes_over_the_others():
     empty = {"COORD_HOSTS": "a", "COORD_TLS_CA": "", "COORD_AUTH": ""}
     assert ClientConfig.from_env(empty) == ClientConfig("a")

@@ -64,6 +64,8 @@ A, B, ALONE = {"handlers": ["a"]}, {"handlers": ["b"]}, {"propagate": False}
         ({"client": A | ALONE}, {"a": f"{OLD} w"}),
         ({"coord": A, "client": B}, {"root": f"{NEW} w", "a": f"{NEW} w", "b": f"{OLD} w"}),
         ({"coord": A, "client": A | ALONE}, {"a": f"{OLD} w"}),
+        ({"coord": A, NEW: ALONE, "client": B}, {"b": f"{OLD} w"}),
+        ({"coord": A, "client": B, OLD: ALONE}, {"a": f"{NEW} w"}),
         ({"client": A, OLD: B | ALONE}, {"b": f"{OLD} w"}),
         ({OLD: INFO | {"filters": [lambda line: line.msg == "i"]}}, {"root": f"{OLD} i"}),
         ({NEW: {"filters": [lambda _line: False]}, "client": A}, {}),

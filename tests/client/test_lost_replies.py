@@ -123,6 +123,12 @@ async def test_a_set_is_sent_again_after_that_of_another(fake, zk, options):
     assert (await zk.set("/a", b"2", **options)).version == 2
 
 
+async def test_a_limit_is_set_again_after_that_of_another(fake, zk):
+    fake.drop_request(SET, lambda: interfere(fake, b"3"))
+    await zk.set_limit("/a", 5)
+    assert fake.tree["/a"].data == b"5"
+
+
 async def test_equal_data_of_a_later_version_decide_no_set_with_a_version(fake, zk):
     await zk.create("/a", b"1")
     fake.drop_request(SET, lambda: [interfere(fake, each) for each in (b"theirs", b"2")])
@@ -265,6 +271,16 @@ async def test_a_task_that_gave_up_may_have_made_it(fake, zk):
     with trio.CancelScope() as given_up:
         fake.drop_reply(OpCode.CREATE2, then=given_up.cancel)
         await make(zk, outcomes)
+    fake.drop_reply(OpCode.CREATE2)
+    await make(zk, outcomes)
+    assert outcomes == [UNKNOWN]
+
+
+async def test_a_transaction_that_lost_its_reply_may_have_made_it(fake, zk):
+    outcomes, both = [], zk.transaction()
+    both.create("/e", b"me", ephemeral=True)
+    fake.drop_reply(OpCode.MULTI)
+    assert await outcome(both.commit()) is UNKNOWN
     fake.drop_reply(OpCode.CREATE2)
     await make(zk, outcomes)
     assert outcomes == [UNKNOWN]

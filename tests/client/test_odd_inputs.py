@@ -43,6 +43,13 @@ async def test_an_invalid_argument_is_named_and_nothing_is_written(fake, zk, cal
     assert fake.tree.names("/") == []
 
 
+async def test_the_invalid_argument_of_a_transaction_is_named(zk):
+    with pytest.raises(ValueError, match=r"write 'text'\.encode\(\)"):
+        async with zk.transaction() as both:
+            both.check("/")
+            both.create("/a", "text")
+
+
 def test_a_literal_takes_its_choices_and_no_equal_value_of_another_type():
     assert client.JSON.decode(b"1", Literal["a", 1]) == 1
     with pytest.raises(client.BadData, match="'a' or 1 is needed, not True"):

@@ -14,12 +14,13 @@ import trio
 import trio.testing
 
 from coord import client, jute
+from coord.client.administration import backup_pieces
 from coord.client.askers import PARENTS, PARENTS_MAX, note_parent
 from coord.client.calls import OPEN_ACL, ms_of_ttl
 from coord.client.client import running
 from coord.client.connection import XID_MAX, Pending, SessionConnection, log_in
 from coord.client.ending import ProcessClients
-from coord.client.errors import refusal
+from coord.client.errors import ReplyLost, refusal
 from coord.client.logs import LibraryLog
 from coord.client.parallel import for_each
 from coord.client.recipes.lines import Lines
@@ -33,7 +34,7 @@ from coord.client.znodes import new_marker, writing
 from coord.wire.connection import Reply
 from coord.wire.digest_md5 import REALM
 from coord.wire.numbers import OpCode, WatcherType
-from coord.wire.requests import SaslReply, SyncRequest
+from coord.wire.requests import BackupReply, SaslReply, SyncRequest
 from tests.client.fake import FakeConnection
 from tests.client.waiting import is_waited_for, leave, says_nothing, until_quiet
 
@@ -56,6 +57,15 @@ async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     session.end("expired")
     Watchdog(trio.current_time).hold(hold, session)
     assert (hold, session.holds) == (["expired"], set())
+
+
+async def test_a_lock_of_a_later_session_is_lost_in_time_too(fake, zk):
+    for _ in range(2):
+        with pytest.raises(client.LockLost, match="no server proved in time"):
+            async with zk.lock("/x"):
+                leave(fake, 2 * zk.session.timeout)
+                await trio.sleep(zk.session.timeout)
+                pytest.fail("the session has expired, and the body goes on")
 
 
 async def test_a_request_of_an_ended_session_leaves_its_room_to_the_next(fake):
@@ -385,6 +395,23 @@ async def test_an_event_without_a_zxid_is_not_repeated_after_a_gap(fake, zk, mon
         fake.cut()
         assert await anext(events) == client.Resynced(gap=True)
         assert await says_nothing(events)
+
+
+async def test_an_event_that_is_later_than_the_compared_state_follows_the_gap(fake, zk):
+    await zk.create("/a/b", makepath=True)
+    fake.before(OpCode.GET_CHILDREN2, lambda: None)  # the first pass reads /a
+    fake.before(OpCode.GET_CHILDREN2, lambda: fake.tree.put("/a", b"in the state"))
+    fake.before(OpCode.EXISTS, lambda: fake.tree.put("/a/b", b"after it"))  # the second pass
+    async with zk.events("/a", recursive=True, fill=True) as events:
+        assert await anext(events) == client.Resynced(gap=False)
+        assert (await anext(events)).path == "/a/b"
+
+
+async def test_a_reply_from_before_the_loss_of_a_watch_publishes_no_part_of_a_tree(fake, zk):
+    await zk.create("/a/b", makepath=True)
+    fake.before(OpCode.GET_DATA, lambda: zk._calls.watches.disturb("/a"))
+    async with zk.watch_tree("/a") as trees:
+        assert list(await anext(trees)) == ["/", "/b"]
 
 
 async def test_closed_members_give_up_their_watch(fake, zk):
@@ -822,6 +849,24 @@ def test_a_read_sets_its_own_watch_as_soon_as_that_of_a_listener_is_refused():
     with registry.asking(listener) as on_added:
         on_added(Reply(1, 0, client.NoAuth.code, b""))
         assert registry.arms("/a", WatcherType.DATA)
+
+
+def test_a_read_that_set_no_watch_is_repeated_if_the_listener_gives_up():
+    registry, listener = WatchRegistry(), EventQueue("/a", recursive=False)
+    waiter = registry.wait_for("/a", WatcherType.DATA)
+    with registry.asking(listener):
+        waiter.lower_flag()
+    assert waiter.is_raised
+
+
+async def test_a_backup_takes_no_piece_from_behind_a_missing_one():
+    async def exchange_all(asked):
+        for number, each in enumerate(asked, 1):
+            piece = Reply(1, 0, 0, jute.encode(BackupReply(b"%d" % number)))
+            each.settle(ReplyLost(0, None) if number == 3 else piece)
+
+    zk = SimpleNamespace(_requests=SimpleNamespace(exchange_all=exchange_all))
+    assert await backup_pieces(zk, 1) == [b"1", b"2"]
 
 
 async def test_a_request_that_may_not_wait_still_waits_for_the_first_connection(fake):

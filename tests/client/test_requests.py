@@ -22,7 +22,13 @@ from coord.wire.connection import ServerConnection
 from coord.wire.frames import encode_frame, encode_notification, encode_reply
 from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse
-from coord.wire.requests import DeleteRequest, GetDataRequest, SetDataRequest, SyncRequest
+from coord.wire.requests import (
+    DeleteRequest,
+    GetDataRequest,
+    GetEphemeralsReply,
+    SetDataRequest,
+    SyncRequest,
+)
 from tests.client.test_session import Rest
 from tests.client.waiting import leave, until_quiet
 
@@ -128,10 +134,10 @@ def dialled():
     return SessionConnection(ours, zxid, 10, trio.current_time, print, lambda: None), theirs
 
 
-def greeting():
+def greeting(session_id=1, password=bytes(16)):
     wire = ServerConnection()
     wire.receive(encode_frame(jute.encode(HELLO)))
-    return wire.accept(ConnectResponse(0, 10_000, 1, bytes(16)))
+    return wire.accept(ConnectResponse(0, 10_000, session_id, password))
 
 
 @pytest.fixture
@@ -159,6 +165,28 @@ async def test_a_lost_request_came_after_what_was_answered_but_for_pings(attache
         _ = lost.reply
     assert answered.reply.zxid == caught.value.zxid == 7
     assert connection.zxid == 8
+
+
+async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
+    """The session may be in a new ensemble, where the write has got a lower zxid."""
+    connection, _theirs = attached
+    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))
+    nursery.start_soon(connection.run)
+    await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert lost.loss.zxid == 0
+
+
+async def test_a_request_counts_as_sent_as_soon_as_the_writer_has_taken_it(attached, nursery):
+    connection, _theirs = attached
+    connection.stream.send_stream.send_all_hook = trio.sleep_forever
+    taken, waiting = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
+    nursery.start_soon(connection.run)
+    for each in (taken, waiting):
+        connection.post(each)
+        await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert (taken.is_lost, waiting.is_unsent) == (True, True)
 
 
 async def test_a_reply_proves_what_was_when_its_request_was_sent(attached, nursery):
@@ -190,6 +218,23 @@ async def test_a_greeting_proves_what_was_when_it_was_made(autojump_clock, is_ne
         nursery.start_soon(answer_later)
         session = await attach(connection, session, ClientConfig("one:1"), trio.current_time)
     assert (session.proofs.heard, session.proofs.ordered) == (1.0, 1.0)
+
+
+async def test_a_session_that_a_migration_has_renumbered_takes_its_new_id_and_password():
+    async def answer():
+        for reply in (greeting(2, b"new" * 5 + b"!"), encode_reply(1, 7, 0, owned)):
+            await theirs.receive_some()
+            await theirs.send_all(reply)
+
+    connection, theirs = dialled()
+    owned = jute.encode(GetEphemeralsReply(("/mine",)))
+    session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(answer)
+        assert (
+            await attach(connection, session, ClientConfig("one:1"), trio.current_time) is session
+        )
+    assert (session.id, session.password) == (2, b"new" * 5 + b"!")
 
 
 async def test_an_event_that_comes_with_the_greeting_is_not_lost(autojump_clock):
@@ -253,9 +298,11 @@ async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attach
     while connection.room:
         connection.post(Pending(OpCode.SET_DATA, large))
     assert len(list(connection.unanswered())) == 5  # of ten, if only their number counted
+    told = []
+    connection._on_room = lambda: told.append(connection.room)
     nursery.start_soon(connection.run)
     await wait_all_tasks_blocked()
-    assert connection.room == 5
+    assert told == [5]  # the waiting tasks are woken without any reply
 
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])

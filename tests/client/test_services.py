@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 from coord import client
 from coord.cli.status import status
+from coord.client.servers import ServerList
 from coord.client.services import SrvRecords
 from tests.client.waiting import leave
 
@@ -82,6 +83,18 @@ async def test_the_name_is_looked_up_anew_when_no_server_answers(fake, names):
         names.records, fake.down = ["0 0 7 new."], {1, 2, 3}
         await zk.sync()
         assert fake.dialled[-1] == 7
+
+
+async def test_a_new_lookup_keeps_the_members_that_the_client_follows(
+    names, nursery, autojump_clock
+):
+    servers = ServerList(((NAME, 2181),), trio.open_tcp_stream)
+    await servers.look_up(nursery)
+    servers.follow([("member", 4)])
+    names.records = ["0 0 7 new."]
+    servers.failed("refused", all_failed=True)
+    await servers.look_up(nursery)
+    assert list(servers) == [("new", 7), ("member", 4)]
 
 
 async def test_the_last_servers_are_kept_while_the_dns_fails(names, monkeypatch):

@@ -7,6 +7,7 @@ import trio
 
 from coord import credentials
 from coord.client import Tls
+from coord.client.config import encrypted
 from tests.certificates import Authority
 from tests.client.waiting import is_waited_for
 from tests.systems.stubs import is_like_windows
@@ -42,9 +43,9 @@ def served(fake, files):
     async def open_stream(host, port):
         plain = await fake.open_stream(host, port)
         ours, theirs = trio.testing.memory_stream_pair()
-        encrypted = trio.SSLStream(theirs, context, server_side=True)
-        fake.start_soon(lambda: pour(encrypted, plain))
-        fake.start_soon(lambda: pour(plain, encrypted))
+        secure = trio.SSLStream(theirs, context, server_side=True)
+        fake.start_soon(lambda: pour(secure, plain))
+        fake.start_soon(lambda: pour(plain, secure))
         return ours
 
     return open_stream
@@ -83,6 +84,17 @@ async def test_a_server_of_another_authority_or_without_tls_is_refused(fake, tls
     stranger = Authority(tmp_path, "stranger").files("servers", *NAMES, client_auth="none")
     assert await is_refused(fake, served(fake, stranger), tls)
     assert await is_refused(fake, fake.open_stream, tls)
+
+
+async def test_a_handshake_that_is_given_up_closes_its_stream(tls, autojump_clock):
+    async def open_silent(host, port):
+        return ours
+
+    ours, _theirs = trio.testing.memory_stream_pair()
+    with trio.move_on_after(1):
+        await encrypted(open_silent, tls)("one", 1)
+    with pytest.raises(trio.ClosedResourceError):
+        await ours.send_all(b"more")
 
 
 ENCODINGS = {

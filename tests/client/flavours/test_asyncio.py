@@ -120,6 +120,18 @@ async def test_who_is_cancelled_from_outside_stays_so(servers, zk):
         pass
 
 
+@in_asyncio
+async def test_a_body_that_a_loss_has_cancelled_can_use_the_client_to_clean_up(servers, zk):
+    with pytest.raises(client.LockLost):
+        async with zk.lock("/lock") as held:
+            try:
+                held.lose("somebody says so")
+                await asyncio.sleep(60)
+            finally:
+                await zk.create("/cleaned")
+    assert await zk.exists("/cleaned") is not None
+
+
 def test_a_body_that_nothing_cancels_is_named(caplog, monkeypatch):
     @in_asyncio
     async def go_on(servers, zk):

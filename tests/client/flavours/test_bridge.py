@@ -5,7 +5,7 @@ import pickle
 import socket
 import sys
 import threading
-from contextlib import nullcontext
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from queue import SimpleQueue
 from types import SimpleNamespace
@@ -17,7 +17,7 @@ from outcome import Value
 from coord import client
 from coord.client import asyncio_tasks, blocking, ending, shared, testing, threads
 from coord.client.askers import ThreadAsker
-from coord.client.bridge import Block, Body, ReadErrand, Visit
+from coord.client.bridge import Block, Body, Errand, ReadErrand, Visit, is_abandoned, loss_in
 from coord.client.shared import Sharing
 from coord.wire.numbers import OpCode
 
@@ -117,6 +117,57 @@ def test_a_callback_does_not_begin_with_a_hold_that_has_ended(zk, ended, kind):
     if (running := inside.run(given.append, (ended,))) is not None:
         asyncio.run(running)
     assert (given, type(inside.body._end.error)) == ([], client.LockLost)
+
+
+def test_any_lost_hold_among_the_values_of_a_block_keeps_its_body_from_beginning(zk, ended):
+    with zk.lease("/lease", 600) as lease:
+        pass
+    with zk.lock("/held") as held:
+        values = [(held._target,), (held._target, ended), lease._target]
+        losses = [loss_in(value, zk._thread) for value in values]
+    assert [each and each.path for each in losses] == [None, "/ended", "/lease"]
+
+
+def test_a_read_of_a_hold_that_has_ended_is_refused(zk):
+    with zk.lock("/lock") as held:
+        pinned = held.client
+    for read in (pinned.get, pinned.exists):
+        with pytest.raises(client.LockLost):
+            read("/")
+
+
+def test_a_view_of_a_cache_does_not_change_while_a_thread_reads_it(zk):
+    zk.create("/a")
+    with zk.cache("/a") as cache:
+        views = cache.keys(), cache.values(), cache.items()
+        zk.create("/a/b")
+        cache.sync()
+        assert ([len(each) for each in views], len(cache)) == ([1, 1, 1], 2)
+
+
+def test_a_call_ends_if_its_caller_gives_up_with_a_callback_in_hand(zk):
+    told, visit = SimpleQueue(), threads.THREADS._visitor(zk._thread, pytest.fail)
+    errand = Errand(zk._thread, visit, told.put, ThreadAsker(None))
+    errand.start()
+    assert isinstance(told.get(timeout=60), Visit)  # an interrupt makes the caller drop it
+    errand.give_up()
+    assert is_abandoned(told.get(timeout=60))
+
+
+def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatch):
+    @asynccontextmanager
+    async def slow_to_leave():
+        yield
+        held._target.lose("somebody says so")
+        await trio.sleep(60)
+        waited.append("to the end")
+
+    waited = []
+    monkeypatch.setattr(threads, "LOOK_SECONDS", 0.01)
+    with pytest.raises(client.LockLost), zk.lock("/lock") as held:
+        with blocking.entered(slow_to_leave()):
+            pass
+    assert waited == []
 
 
 def test_a_body_that_had_to_end_before_it_began_is_cancelled(zk):

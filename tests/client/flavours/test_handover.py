@@ -4,7 +4,7 @@ import asyncio
 import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import Context
 
 import pytest
@@ -93,12 +93,18 @@ def test_a_thread_that_is_certain_to_wait_for_itself_is_refused(zk, pool):
         with zk.lock("/lock"), zk.lock("/lock"):
             yield
 
+    def twice_by_a_function():
+        with zk.lock("/lock"):
+            yield is_waited_for(zk, 60)
+
     refused = pytest.raises(RuntimeError, match="would wait for itself")
     with blocking.fail_after(60):
         with refused, wrapped(zk), wrapped(zk):
             pass
         with refused:
             next(twice())
+        with refused:
+            next(twice_by_a_function())
         with refused, ExitStack() as stack:
             for _ in "12":
                 stack.enter_context(zk.lock("/lock"))
@@ -252,3 +258,44 @@ def test_blocks_last_from_one_loop_to_the_next_while_the_program_has_them(server
     assert not is_waited_for(zk, 60)
     with pytest.raises(client.ClientClosed, match=r"several loops use client\.asyncio\.shared"):
         asyncio.run(ours.get("/later"))
+
+
+def test_a_block_that_ended_with_its_loop_can_be_left_in_another(zk, monkeypatch):
+    async def enter():
+        await lock.__aenter__()
+        loop.stop()  # before the task's callbacks, so the block stays with the task
+
+    async def leave():
+        with suppress(bridge.Abandoned):
+            async with asyncio.timeout(60):
+                await lock.__aexit__(None, None, None)
+
+    monkeypatch.setattr(bridge, "LOOK_SECONDS", 0.01)
+    lock = client.asyncio.ASYNCIO.wrap(zk._target, zk._thread).lock("/lock")
+    task = (loop := asyncio.new_event_loop()).create_task(enter())
+    loop.run_forever()
+    loop.close()
+    task.result()
+    compute_until(lambda: lock._block.life.outcome)
+    asyncio.run(leave())
+    assert not is_waited_for(zk, 60)
+
+
+def test_a_task_that_leaves_the_block_of_a_cancelled_one_can_be_cancelled(monkeypatch):
+    async def enter_in_cleanup(lock):
+        asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
+        await lock.__aenter__()
+
+    @in_asyncio
+    async def hand_over(servers, zk):
+        await asyncio.create_task(enter_in_cleanup(lock := zk.lock("/lock")))
+        leaving = asyncio.create_task(lock.__aexit__(None, None, None))
+        await asyncio.sleep(0)
+        leaving.cancel()
+        await asyncio.wait([leaving])
+        assert leaving.cancelled()
+
+    monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0)
+    hand_over()
