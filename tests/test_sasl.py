@@ -101,3 +101,13 @@ def test_a_keytab_without_the_library_says_what_to_install(monkeypatch, tmp_path
     monkeypatch.setitem(sys.modules, "gssapi", None)
     with pytest.raises(KeytabError, match="pip install gssapi"):
         logins({}, tmp_path / "keytab")
+
+
+def test_a_proof_is_good_for_its_own_login_only():
+    begin = logins(PASSWORDS, None)
+    first, second = begin(b""), begin(b"")
+    proof = asking("bob", "secret").process(first.step(b"")[0])
+    assert first.step(proof)[1] == "bob"
+    second.step(b"")
+    with pytest.raises(AuthFailed, match="another nonce"):
+        second.step(proof)

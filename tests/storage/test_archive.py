@@ -437,3 +437,29 @@ def test_a_dropped_backup_takes_only_its_own_logs_along(followed):
     followed.archive.drop(middle.number)
     assert backups_in(followed.archive.folder) == [first, last]
     assert (followed.at(zxid=middle.summary.zxid), followed.at()) == ("5", "7")
+
+
+def test_the_largest_receipt_of_a_log_counts(followed):
+    """A copy by rsync keeps the receipt of the log's beginning, whose name may sort last."""
+    followed.fall()
+    log = max(followed.archive.folder.glob("*.log"))
+    for size in (12, 99):
+        log.with_name(f"{log.name}.has-{size}").touch()
+    assert ArchiveFiles(log.parent).logs[int(log.stem)] == log.stat().st_size
+
+
+def test_files_that_are_removed_as_too_old_during_a_scrub_are_not_missed(followed):
+    followed.back_up()
+    scrub = archive_scrub.ArchiveScrub(followed.archive.folder)
+    assert scrub.look(0, lambda _done, _all: followed.archive.keep(1)) == []
+
+
+def test_a_long_replay_does_not_keep_all_changes_in_memory(followed, monkeypatch):
+    def measured(state, *arguments):
+        sizes.append(state._tree.overlay_bytes)
+        apply(state, *arguments)
+
+    sizes, apply = [], AppliedState.apply
+    monkeypatch.setattr(replaying, "FLUSHED_BYTES", 1)
+    monkeypatch.setattr(AppliedState, "apply", measured)
+    assert (followed.at(), sizes) == ("5", [0] * 5)

@@ -237,3 +237,27 @@ def test_only_a_start_and_a_large_record_cost_a_flush_of_the_mark(start, monkeyp
     log.distrust_tree("wrong", configuration=bytes(LARGE_BYTES + 1))
     log.write(appending(3, 4))
     assert len(flushed) == 1
+
+
+def test_votes_that_are_gone_are_not_missing_entries(storage, start):
+    votes = VoteState(position_after(ENTRIES[1]), window=1)
+    storage.log.write([persist(hard=attrs.evolve(hard_at(4), votes=votes))])
+    assert (start().damaged_index, start().warnings) == (None, [])
+
+
+def test_a_lagging_mark_demands_no_frames_of_a_later_transaction(storage, start, folder):
+    storage.log.write(appending(3, 3))
+    mark = (folder / FLUSHED).read_bytes()
+    storage.log.write([persist(truncate_after=3), *appending(4, 4)])  # a transaction
+    (folder / FLUSHED).write_bytes(mark)
+    assert start().log.last_index == 4
+
+
+def test_a_frame_repeats_the_promise_of_one_that_is_still_in_flight(storage, start):
+    promise, log = hard_at(4, promised=7), storage.log
+    assert log.stage([persist(ENTRIES[2], hard=promise)])
+    assert log.stage([persist(ENTRIES[3])])
+    for _ in range(2):
+        log.commit()
+    log.finish()
+    assert log.hard == start().log.hard == promise

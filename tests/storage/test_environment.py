@@ -6,12 +6,13 @@ import resource
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import lmdb
 import pytest
 
-from coord.storage.environment import Environment, failure, map_bytes_for, sync_folder
+from coord.storage.environment import Environment, failure, map_bytes_for, sync_folder, volume_bytes
 from coord.storage.errors import DamagedTree, DataFolderError, DiskFull, StorageFailed
 from coord.storage.folder import DataFolder
 from coord.storage.storage import Storage
@@ -110,3 +111,10 @@ def test_a_map_lets_its_file_double(tmp_path, addresses, file_gib, map_gib):
     os.truncate(file, int(file_gib * (1 << 30)))
     addresses(16 << 30)
     assert map_bytes_for(file, 1 << 40) == map_gib << 30
+
+
+@pytest.mark.parametrize(("blocks", "wanted"), [(10, (5120, 1024)), (0, (sys.maxsize,) * 2)])
+def test_blocks_that_are_reserved_for_root_are_not_free(tmp_path, monkeypatch, blocks, wanted):
+    status = SimpleNamespace(f_bsize=4096, f_frsize=512, f_blocks=blocks, f_bfree=3, f_bavail=2)
+    monkeypatch.setattr("coord.unix.statvfs", lambda _path: status)
+    assert volume_bytes(tmp_path) == wanted

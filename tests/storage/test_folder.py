@@ -1,13 +1,14 @@
 """Who may use a data folder."""
 
 import json
+import os
 import stat
 from contextlib import closing
 
 import pytest
 
 from coord.storage.errors import DataFolderError, StorageFailed
-from coord.storage.folder import FORMAT, DataFolder, identity_command, replica_of
+from coord.storage.folder import FORMAT, DataFolder, give_to_owner, identity_command, replica_of
 from coord.storage.storage import Storage
 
 
@@ -132,3 +133,27 @@ def test_a_folder_that_is_closed_again_leaves_the_next_owners_lock_alone(tmp_pat
         first.close()
         with pytest.raises(DataFolderError, match="is in use by another process"):
             DataFolder(tmp_path / "data", 1)
+
+
+@pytest.mark.parametrize(("named", "kept"), [("tree.9", {"tree.9"}), ("tree.10", set())])
+def test_the_tenth_tree_is_newer_than_the_ninth(start, named, kept):
+    folder = start().folder
+    for name in ("tree.9", "tree.10"):
+        folder.tree_path(name).mkdir()
+    folder.remove_trees(named, but_newer=True)
+    assert {*folder.trees()} == {"tree.10", *kept}
+
+
+def test_root_gives_a_link_to_the_owner_and_not_the_file_behind_it(tmp_path, monkeypatch):
+    def chown(path, _user, _group, *, follow_symlinks=True):
+        given.append(path.resolve() if follow_symlinks else path)
+
+    given, link = [], tmp_path / "data" / "link"
+    link.parent.mkdir()
+    link.symlink_to(tmp_path / "foreign")
+    if not os.geteuid():
+        os.chown(link.parent, 1234, 1234)
+    monkeypatch.setattr("coord.unix.geteuid", lambda: 0)
+    monkeypatch.setattr("coord.unix.chown", chown)
+    give_to_owner(link.parent)
+    assert given == [link]

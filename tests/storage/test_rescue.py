@@ -197,3 +197,12 @@ def test_a_rescue_that_cannot_apply_the_log_releases_the_folder(survivor, start,
     with pytest.raises(DamagedTree):
         Rescue(survivor)
     assert start().log.last_index
+
+
+def test_the_disk_of_a_replica_without_a_vote_is_never_the_last_one(tmp_path):
+    """It may lack committed entries."""
+    replica = StoredReplica(tmp_path, voters=(2, 3))
+    replica.flush()
+    replica.storage.close()
+    remember_lost_disks(tmp_path, disks(tmp_path, 2, 3))
+    assert rescue_last_disk(tmp_path) is None

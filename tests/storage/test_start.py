@@ -224,3 +224,11 @@ def test_a_trimmed_log_is_whole_without_its_tree_if_it_knows_who_counts(storage,
         storage = start(may_lack_tree=True)
         assert (storage.applied_index(), storage.configuration()) == (3, known)
         assert storage.hard_state().commit_index == 6
+
+
+def test_a_fault_of_the_old_tree_right_behind_the_commit_spares_the_new(storage, leader, start):
+    name, point = receive(storage, leader)
+    storage.log.stage([persist(snapshot=snapshot_named(name, point))])
+    storage.log.commit()
+    storage.distrust_tree("the old one is damaged")
+    assert start().tree.point == point

@@ -334,3 +334,13 @@ def test_a_new_znode_counts_with_its_path_in_the_size_of_a_memtable():
     memtable = Memtable()
     memtable.add_node(b"/" + b"n" * 1000, b"")
     assert memtable.size > 1000
+
+
+def test_a_listing_outside_a_checkpoint_is_that_of_its_moment_too(tree):
+    plant(tree)
+    tree.put(b"/before", b"1")
+    names = tree.listing(b"/")
+    tree.delete(b"/before")
+    tree.put(b"/later", b"2")
+    assert tree.children(b"/") == [b"later"]
+    assert names.take(9) == [b"before"]

@@ -448,6 +448,7 @@ async def test_a_slow_client_keeps_its_turn_and_one_that_has_gone_leaves_nothing
         await trio.sleep(2)
         backups.look()
         assert backups._checkpointer.needed == (0, 0)
+        assert replica.storage.tree._view._holders == 1
 
     backups = replica.server.machine._view.access.backups
     await twice_async(backups, abandon, may_grow={"replica": "the test's server"})

@@ -1,19 +1,22 @@
 """Trees that are received, flushed and sent, and how much of the log is kept beside them."""
 
 from contextlib import closing, contextmanager
+from operator import methodcaller
+from types import SimpleNamespace
 
 import pytest
 
-from coord.consensus.log import LogPosition, position_after
+from coord.consensus.log import HardState, LogPosition, VoteState, position_after
 from coord.replica.disk_reserve import MIB, DiskReserve, Space
 from coord.replica.transfers import TransferBrokenError
 from coord.storage.catch_up import write_checkpoint
-from coord.storage.errors import TransferExpired
+from coord.storage.errors import DiskFull, TransferExpired
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
 from coord.tasks import log_retention as module
 from coord.tasks.checkpointer import CHECKPOINT_AFTER_MS, CHECKPOINT_BYTES, Checkpointer
 from coord.tasks.poller import Poller
+from coord.tasks.tree_transfers import TreeImport
 from coord.tasks.writer import Writer
 from tests.episodes import twice
 from tests.storage.samples import fill, history, persist, snapshot_named
@@ -302,3 +305,34 @@ def test_a_large_memtable_causes_a_checkpoint_even_after_small_entries(held):
     assert not advance(held)
     fill(held._storage.tree, 9, value=bytes(CHECKPOINT_BYTES // 8))
     assert advance(held)
+
+
+def test_who_reads_the_log_gets_no_votes_in_place_of_applied_entries(held):
+    entries = history(2)
+    votes = VoteState(position_after(entries[0]), window=1)
+    hard = HardState(1, 1, 1, 0, position_after(entries[1]), votes)
+    held._storage.log.write([persist(*entries, hard=hard)])
+    held.applied(2, 1, 0)
+    assert held.entries(0, MIB) == entries[:1]
+
+
+def test_a_large_segment_that_was_given_up_no_longer_counts(checkpointer):
+    retention = checkpointer._retention
+    retention.add(1, module.LOG_KEPT_BYTES, 0)
+    for index in range(2, 2 + module.LOG_KEPT_BYTES // MIB):
+        retention.add(index, MIB, 0)
+    retention.add(100, 1, 0)
+    assert retention.given_up == 1
+
+
+@pytest.mark.parametrize("step", [methodcaller("feed", b"", print), methodcaller("finish", print)])
+def test_a_disk_error_during_a_transfer_is_not_taken_for_a_damaged_chunk(step):
+    """Else the transfer would restart for ever."""
+
+    def fail(*_chunk):
+        raise DiskFull("no room")
+
+    jobs = HeldJobs()
+    step(TreeImport("tree.2", SimpleNamespace(feed=fail, finish=fail), jobs, print))
+    with pytest.raises(DiskFull):
+        jobs.run()

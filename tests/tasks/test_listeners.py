@@ -450,3 +450,16 @@ async def test_only_subjects_of_a_bearable_length_become_identities(tmp_path):
         served.listeners._admit_client = lambda _tls, _address, shown: admitted.append(shown)
         await served.listeners._shake_hands_with_client(None, "10.0.0.1:999")
     assert admitted == [(Id("x509", longest),)]
+
+
+async def test_a_peer_gets_in_when_clients_have_used_up_their_descriptors(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.tasks.listeners.client_descriptors", lambda: 0)
+    async with opened(1, tmp_path) as served:
+        links, client = served.replica.links, served.config.listen
+        with served.connect() as member:
+            say_hello(member, receiver=1)
+            await served.serve_until(lambda: links.ready or served.warnings, 30)
+            assert served.warnings == []
+            with socket.create_connection((client.host, client.port)):
+                await served.serve_until(lambda: served.warnings, 30)
+    assert "refused because of a limit of this host" in served.warnings[0]

@@ -74,3 +74,35 @@ async def test_a_peer_is_known_by_its_address_in_the_file_and_in_the_ensemble(tm
         places = [str(served.config.replicas[1].peer), *[announced] * has_moved]
         assert list(map(str, links._places(2))) == places
         assert list(map(shows, ["127.0.0.1", "moved.test", "other.test"])) == [1, has_moved, 0]
+
+
+async def test_the_certificate_of_one_member_does_not_pass_for_another(tmp_path):
+    certificate = {"subjectAltName": (("DNS", "three.test"),)}
+    async with opened(1, tmp_path) as served:
+        links, node = served.listeners._mesh, served.replica.node
+        links._dialing[2].cancel()
+        members = {3: SimpleNamespace(peer_address="three.test:2888")}
+        node.others, node.configuration = (2, 3), SimpleNamespace(member=members.get)
+        shown = SimpleNamespace(certificate=certificate)
+        assert [links._names_replica(shown, peer) for peer in (2, 3)] == [False, True]
+
+
+@pytest.mark.parametrize("has_spoken", [False, True])
+async def test_a_probe_of_an_earlier_silence_does_not_close_a_link(
+    tmp_path, autojump_clock, has_spoken
+):
+    async def probe_until(_other, _is_over):
+        if has_spoken:
+            link.hear(5000)
+        link.is_silent = True
+
+    ours, theirs = socket.socketpair()
+    async with opened(1, tmp_path) as served:
+        links = served.listeners._mesh
+        links._dialing[2].cancel()
+        links._probe_until = probe_until
+        transport = links._peer_socket(ours, "peer:1")
+        transport.start(link := served.replica.links.dialed(transport, 2, print))
+        with theirs:
+            await links._close_if_dead(link)
+        assert transport.closed.is_set() != has_spoken

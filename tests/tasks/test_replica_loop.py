@@ -184,3 +184,24 @@ async def test_a_sleeping_loop_stops_at_once(autojump_clock):
         await trio.sleep(1)
         loop.stop()
     assert trio.current_time() == 1
+
+
+def test_a_write_that_is_flushed_first_counts_only_with_the_one_before_it(slow):
+    slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool, written_in_thread=max)
+    for number in (1, 2):
+        slow.write(number)
+    (commit, first_done), (_, second_done) = slow.jobs
+    second_done(None)  # the log finishes no frame behind an unflushed one
+    assert slow.stored == []
+    commit()
+    first_done(commit())
+    assert slow.stored == [1, 2]
+
+
+def test_requests_are_served_at_the_time_after_the_wait(slow):
+    """A process that was paused during the wait must not trust its expired lease."""
+    log, poller, seen = slow.loop._log, slow.loop._poller, []
+    poller.wait = lambda _seconds: log.commit() or []
+    slow.replica.take_time, poller.serve = seen.append, lambda _ready: seen.append("served")
+    slow.loop.round(0.0)
+    assert seen == [log.now_s * 1000, "served"]

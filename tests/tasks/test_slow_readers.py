@@ -7,6 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from coord.replica.links import Link
+from coord.replica.messages import PeerMessageError
+from coord.replica.outbox import SlicedReply
 from coord.tasks.buffers import RECEIVE_BYTES, SHORT_BYTES
 from coord.tasks.client_connections import TERSE_BYTES, ClientSocket
 from coord.tasks.peer_links import LENGTH, PeerSocket
@@ -171,3 +173,33 @@ def test_long_replies_go_out_before_the_next_client_is_read(ends):
     theirs.send(b"\0")
     transport.ready(READ)
     assert theirs.recv(100) == LARGE[:100]
+
+
+def test_a_connection_that_ends_is_closed_only_after_its_unfinished_reply(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+    connection = transport.connection
+    reply = SlicedReply(connection, (_ for _ in ()))
+    connection.hold(reply)
+    connection.finish()
+    transport.flush()
+    reply.parts = [b"reply"]
+    connection.release()
+    transport.flush()
+    assert [theirs.recv(9), theirs.recv(9)] == [b"reply", b""]
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_the_frames_behind_one_that_ends_a_link_are_not_handled(ends, is_refused):
+    def received(_link, frame):
+        frames.append(frame)
+        if is_refused:
+            raise PeerMessageError("junk")
+        transport.close()
+
+    (poller, ours, theirs), frames = ends, []
+    transport = PeerSocket(poller, ours, "peer:1", received, lambda *_: transport.close(), print)
+    transport.start(Link(transport, 2))
+    theirs.send(LENGTH.pack(1) + b"a" + LENGTH.pack(1) + b"b")
+    transport.ready(READ)
+    assert frames == [b"a"]

@@ -229,3 +229,12 @@ def test_no_listener_issues_session_tickets(good):
 async def test_a_handshake_beyond_the_limit_is_refused(pair, good, autojump_clock):
     with pytest.raises(HandshakeError, match="too many"):
         await Handshakes(under_way_max=0).accept(pair[1], good.client_listener)
+
+
+async def test_a_failed_handshake_gives_its_place_back(good):
+    handshakes = Handshakes(under_way_max=1)
+    for _ in range(2):
+        ours, theirs = socket.socketpair()
+        theirs.close()
+        with pytest.raises(HandshakeError, match="ended the connection"):
+            await handshakes.accept(ours, good.client_listener)

@@ -1,0 +1,103 @@
+"""The bytes of a file and its name are flushed before a caller relies on them."""
+
+import os
+import stat
+from contextlib import closing
+
+import pytest
+
+from coord.storage.archive_scrub import ArchiveScrub
+from coord.storage.environment import DATA, whole_file
+from coord.storage.founding import Rescue
+from coord.storage.log_file import FLUSHED
+from tests.storage.samples import history, persist
+from tests.storage.survivors import StoredReplica
+from tests.storage.test_archive import Followed
+
+
+def content_of(file):
+    """Return the names in a folder, or the size of a file."""
+    status = os.stat(file)
+    return os.listdir(file) if stat.S_ISDIR(status.st_mode) else status.st_size
+
+
+class FlushRecord(dict):
+    """What each inode held at its last flush, in the order of the first flushes."""
+
+    def note(self, descriptor):
+        self[os.fstat(descriptor).st_ino] = content_of(descriptor)
+
+    def has_name(self, path):
+        return path.name in self.get(path.parent.stat().st_ino, ())
+
+    def has(self, path):
+        return self.has_name(path) and self.get(path.stat().st_ino) == content_of(path)
+
+
+@pytest.fixture
+def flushed(monkeypatch):
+    record = FlushRecord()
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, record.note)
+    return record
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_whole_file(flushed, tmp_path, is_large):
+    with whole_file(tmp_path / "file", is_large=is_large) as file:
+        file.write(b"less than a buffer")
+    assert flushed.has(tmp_path / "file")
+
+
+def test_a_new_data_folder_and_its_write_ahead_file(flushed, start):
+    storage = start()
+    storage.write_ahead()
+    data = storage.folder.path
+    assert all(flushed.has(data / name) for name in ("identity.json", "log/flushed", "log/ahead"))
+    names = ("", "log", f"log/{DATA}", "tree.1", f"tree.1/{DATA}")
+    assert all(flushed.has_name(data / name) for name in names)
+
+
+def test_the_backup_and_each_log_file_of_an_archive(flushed, tmp_path):
+    followed = Followed(tmp_path)
+    with closing(followed.archive) as archive, closing(followed.replica.storage):
+        followed.replica.run("create /a 0")
+        followed.back_up()
+        for value in (1, 2):
+            archive.go_on_at(archive.position if value == 2 else archive.newest.position)
+            followed.replica.run(f"set /a {value}")
+            followed.add_log()
+            files = [*archive.folder.glob("*.log"), *archive.folder.glob("*.backup")]
+            assert [path.name for path in files if not flushed.has(path)] == []
+
+
+def test_the_copies_of_a_rescue(flushed, tmp_path):
+    StoredReplica(tmp_path / "data").storage.close()
+    with closing(Rescue(tmp_path / "data")) as rescue:
+        flushed.clear()
+        kept = rescue.carry_out()
+    assert all(flushed.has(kept / name) for name in ("", "identity.json", "log", f"log/{DATA}"))
+    assert all(flushed.has_name(path / DATA) for path in (kept / "tree.1", kept.parent / "tree.2"))
+
+
+def test_a_start_flushes_an_unmarked_transaction_before_it_marks_it(flushed, open_log, tmp_path):
+    """The last process may have ended between the commit and its flush."""
+    log, mark = open_log(), tmp_path / "log" / FLUSHED
+    before = mark.read_bytes()
+    log.write([persist(*history(2))])
+    log.close()
+    mark.write_bytes(before)
+    flushed.clear()
+    open_log()
+    assert [*flushed][:2] == [path.stat().st_ino for path in (mark.with_name(DATA), mark)]
+
+
+def test_the_scrub_of_an_archive_reads_the_disk_and_not_the_page_cache(tmp_path, monkeypatch):
+    followed, dropped = Followed(tmp_path), FlushRecord()
+    with closing(followed.archive) as archive, closing(followed.replica.storage):
+        followed.replica.run("create /a 0")
+        followed.back_up()
+    monkeypatch.setattr(os, "posix_fadvise", lambda descriptor, *_: dropped.note(descriptor))
+    assert ArchiveScrub(archive.folder).look(0) == []
+    files = [*archive.folder.glob("*.log"), *archive.folder.glob("*.backup")]
+    assert {*dropped} == {path.stat().st_ino for path in files}
