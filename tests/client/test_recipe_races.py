@@ -53,6 +53,15 @@ async def test_a_body_that_ends_right_after_a_suspension_is_told_of_the_loss(
 
 
 @holds
+async def test_the_error_of_a_body_does_not_hide_the_loss(sleeper, suspensions, take):
+    with pytest.raises(client.LockLost, match="too old") as lost:
+        async with take(sleeper):
+            suspensions.append(100)
+            raise ZeroDivisionError
+    assert isinstance(lost.value.__cause__, ZeroDivisionError)
+
+
+@holds
 async def test_the_first_task_to_run_after_a_block_finds_the_hold_ended(zk, take):
     ended, seen = trio.Event(), []
 
@@ -122,6 +131,45 @@ async def test_a_task_that_gives_up_in_line_admits_nobody_beside_the_holder(fake
         await trio.sleep(2)
 
 
+async def test_a_reader_that_leaves_admits_no_second_writer_of_its_client(fake, zk):
+    async def write():
+        async with zk.write_lock("/x"):
+            await until_quiet()
+            queued.append(len(contenders(fake, "/x")))
+
+    queued = []
+    async with trio.open_nursery() as nursery, zk.read_lock("/x"):
+        for _ in range(2):
+            nursery.start_soon(write)
+        await until_quiet()
+    assert queued == [1, 1]
+
+
+async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nursery):
+    await zk.create("/x")
+    fake.tree.put(ahead := "/x/a__lock__0000000000", b"", STRANGER)
+    nursery.start_soon(is_waited_for, zk.lock("/x"))
+    await until_quiet()
+    reads = fake.requests[OpCode.GET_DATA]
+    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))  # or a loop never ends
+    fake.tree.put(ahead, b"new")
+    await until_quiet()
+    assert fake.requests[OpCode.GET_DATA] == reads + 1
+    await trio.sleep(2)
+
+
+async def test_of_two_first_limits_of_a_semaphore_the_earlier_one_stays(fake, zk):
+    fake.before(OpCode.SET_DATA, partial(fake.tree.put, "/x", b"1"))
+    async with zk.semaphore("/x", 5):
+        assert fake.tree["/x"].data == b"1"
+
+
+async def test_a_description_has_a_holder_that_its_server_has_yet_to_apply(fake, zk):
+    await zk.create("/x")
+    fake.before(OpCode.SYNC, partial(fake.tree.put, "/x/a__lock__0000000000", b"late", STRANGER))
+    assert [each.data for each in (await zk.describe_lock("/x")).holders] == [b"late"]
+
+
 async def test_an_upgrade_that_another_task_waits_for_ends_with_the_session(fake, zk, other):
     async def upgrade(reading):
         with pytest.raises(client.SessionExpired):
@@ -188,6 +236,14 @@ async def test_a_stored_fence_sees_a_token_that_its_server_has_yet_to_apply(fake
         await zk.fence("/f").admit(5)
 
 
+async def test_a_stored_fence_keeps_a_higher_token_that_comes_just_before_its_write(fake, zk):
+    await zk.fence("/f").admit(5)
+    fake.before(OpCode.SET_DATA, partial(fake.tree.put, "/f", b"9"))
+    with pytest.raises(client.StaleToken):
+        await zk.fence("/f").admit(6)
+    assert await zk.fence("/f").highest() == 9
+
+
 async def test_a_transaction_with_a_new_highest_token_commits(zk):
     for token in (5, 6):
         async with zk.transaction() as order:
@@ -206,6 +262,17 @@ async def test_a_renewal_counts_from_when_it_was_sent(fake, sleeper, suspensions
         await trio.sleep(21)
         assert suspensions == [15]
         assert full - 17 < lease.seconds_left() <= full - 15
+
+
+@pytest.mark.parametrize("drop", ["drop_request", "drop_reply"])
+async def test_a_renewal_without_an_answer_does_not_count(fake, zk, drop):
+    async with zk.lease("/x", 60) as lease:
+        full = lease.seconds_left()
+        getattr(fake, drop)(OpCode.MULTI, partial(leave, fake, 2))
+        await trio.sleep(21)
+        assert lease.seconds_left() == pytest.approx(full - 21)
+        await trio.sleep(9)
+        assert lease.seconds_left() > full - 11
 
 
 async def test_a_contender_waits_a_second_longer_than_a_term_lasts(fake, zk):
@@ -306,6 +373,14 @@ async def test_a_kept_znode_goes_though_its_last_write_was_cancelled(fake, zk):
     assert (writing.cancelled_caught, fake.tree.get("/x")) == (True, None)
 
 
+async def test_a_kept_znode_goes_though_its_first_write_was_cancelled(fake, zk):
+    with trio.CancelScope() as writing:
+        fake.before(OpCode.CREATE_TTL, writing.cancel)
+        async with zk.keep("/x", b"first"):
+            pytest.fail("it was cancelled before")
+    assert (writing.cancelled_caught, fake.tree.get("/x")) == (True, None)
+
+
 # Elections, barriers and queues.
 
 
@@ -341,6 +416,16 @@ async def test_a_round_has_only_the_first_of_more_members_than_it_needs(fake, zk
     assert fake.tree["/b/round"].data == b"b-0000000000\na-0000000001"
 
 
+@pytest.mark.parametrize("leaving", range(3))
+async def test_no_round_begins_with_a_member_that_has_just_left(fake, zk, leaving):
+    await zk.ensure_path("/b/members")
+    for number in range(3):
+        fake.tree.put(f"/b/members/m-{number:010d}", b"", STRANGER)
+    fake.before(OpCode.MULTI, partial(fake.tree.delete, f"/b/members/m-{leaving:010d}"))
+    assert await is_waited_for(zk.double_barrier("/b", 4))
+    assert fake.tree["/b/round"].data == b""
+
+
 async def test_a_claim_that_is_deleted_while_its_end_is_lost_has_not_finished(fake, zk):
     queue = zk.queue("/q")
     await queue.put(b"")
@@ -351,7 +436,10 @@ async def test_a_claim_that_is_deleted_while_its_end_is_lost_has_not_finished(fa
     assert (claim.is_finished, await queue.size()) == (False, 1)
 
 
-async def test_a_worker_finds_the_entry_behind_many_that_are_used_up(fake, zk, monkeypatch):
+@pytest.mark.parametrize("buckets", [1, 2])
+async def test_a_worker_finds_the_entry_behind_many_that_are_used_up(
+    fake, zk, monkeypatch, buckets
+):
     monkeypatch.setattr(random, "shuffle", list)
     queue = zk.queue("/q", attempts=1)
     for _ in range(10):
@@ -359,6 +447,7 @@ async def test_a_worker_finds_the_entry_behind_many_that_are_used_up(fake, zk, m
     for name in fake.tree.names("/q/entries/0000000001"):
         fake.tree.put(f"/q/entries/0000000001/{name}", b"claimed once")
     await queue.put(b"fresh")
+    fake.tree.put(f"/q/entries/{buckets:010d}", b"")  # the newest one may be empty
     async with queue.claim(wait=False) as claim:
         assert (claim.data, len(await queue.dead())) == (b"fresh", 10)
 
@@ -396,6 +485,14 @@ async def test_an_observer_that_is_cancelled_while_it_reads_sees_the_leader_late
             assert reading.cancelled_caught
             with trio.fail_after(1):
                 assert (await anext(leaders)).data == b"me"
+
+
+async def test_an_observer_sees_a_leader_that_comes_just_before_its_watch(fake, zk):
+    await zk.create("/e")
+    fake.before(OpCode.GET_CHILDREN2, list)  # the first listing sets no watch
+    fake.before(OpCode.GET_CHILDREN2, partial(fake.tree.put, "/e/a__lock__0000000000", b"new"))
+    async with zk.observe("/e") as leaders:
+        assert (await anext(leaders)).data == b"new"
 
 
 async def test_a_member_that_leaves_late_does_not_empty_the_next_round(fake, zk):
@@ -482,6 +579,27 @@ async def test_an_update_during_the_write_of_another_is_written_too(fake, zk):
         assert fake.tree["/group/me"].data == b"second"
 
 
+@pytest.mark.parametrize("data", [b"", b"new"])
+async def test_compare_and_set_tells_that_it_wrote_whatever_the_data_are(zk, data):
+    value = zk.value("/v")
+    await value.set(b"old")
+    assert [await value.compare_and_set(b"old", data) for _ in range(2)] == [True, False]
+    assert await value.get() == data
+
+
+async def test_an_update_without_a_connection_returns_once_the_check_fails(fake, zk):
+    async def check():
+        return not fake.down
+
+    async with zk.member("/group", name="me", check=check, check_seconds=2) as me:
+        await me.registered()
+        leave(fake, 4)
+        with trio.fail_after(3):
+            await me.update(b"new")
+        await me.registered()
+        assert fake.tree["/group/me"].data == b"new"
+
+
 async def test_each_spell_of_failed_checks_is_logged_once(caplog):
     verdicts = [False, False, True, False, False]
 
@@ -543,6 +661,17 @@ async def test_a_block_that_fails_no_longer_counts_as_a_use(zk):
         with pytest.raises(ZeroDivisionError), web.using():
             raise ZeroDivisionError
         assert {web.pick().name for _ in range(4)} == {"a", "b"}
+
+
+async def test_a_cancelled_block_is_neither_a_failure_nor_a_success_of_its_instance(zk):
+    await zk.create("/web/a", client.Instance("a:1").encode(), makepath=True)
+    async with zk.discover("/web", eject_after=2) as web:
+        web.failed(web.pick())
+        with trio.move_on_after(1), web.using() as instance:
+            await trio.sleep_forever()
+        assert not web.is_ejected(instance)
+        web.failed(instance)
+        assert web.is_ejected(instance)
 
 
 # Caches.

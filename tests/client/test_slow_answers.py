@@ -135,3 +135,13 @@ async def test_a_slow_registration_is_no_failed_health_check(line, servers):
             for _ in range(40):
                 await trio.sleep(0.5)
                 assert member.is_registered
+
+
+async def test_a_kept_znode_is_not_renewed_during_its_slow_release(line, servers):
+    async with line.connect() as zk, servers.connect() as other:
+        async with zk.keep("/x", b"ours", 30):
+            await trio.sleep(9.8)  # a renewal is due after 10 s
+            await other.set("/x", b"theirs")
+            line.delay = 0.4
+        await trio.sleep(5)
+        assert (await other.get("/x")).data == b"theirs"

@@ -173,6 +173,22 @@ async def test_those_races_catch_a_pause_in_place_of_the_guard(zk, other, monkey
     assert await race_with_a_late_listing(zk, other) == {"second": 1}
 
 
+async def test_a_contender_that_has_just_lost_its_znodes_deletes_no_stray(fake, zk, other):
+    """Nothing makes Go fail any more, so it may have the lock."""
+
+    def leave_go_alone():
+        for path, _znode in fake.tree.items("/x")[1:]:
+            if path != late.path:
+                fake.tree.delete(path)
+
+    await other.create("/x/_c_curator-latch-", ephemeral=True, sequence=True, makepath=True)
+    late = await GoLock(other).join()
+    fake.before(OpCode.MULTI, list)  # the contender joins
+    fake.before(OpCode.MULTI, leave_go_alone)
+    assert await is_waited_for(zk.lock("/x"))
+    assert late.path in fake.tree
+
+
 async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, zk, other):
     holder = GoLock(other)
     assert await holder.lock()

@@ -1,6 +1,12 @@
 """The clients that the old servers list are named by address."""
 
-from coord.migration.bypass import Census, connections_in, take_census
+from types import SimpleNamespace
+
+import trio
+
+from coord.migration import bypass
+from coord.migration.bypass import ASKED_EVERY_S, Bypassers, Census, connections_in, take_census
+from coord.migration.relay import ClientRelay
 from tests.ensemble.processes import reserve_ports
 
 CONS = """\
@@ -25,3 +31,27 @@ async def test_a_server_that_does_not_tell_is_named():
     (port,) = reserve_ports(1)
     (line,) = (await take_census([("127.0.0.1", port)])).described()
     assert line.startswith(f"no list of clients from 127.0.0.1:{port}")
+
+
+async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_clock):
+    async def look_up(host):
+        return [host]
+
+    async def cons(_server):
+        return answers.pop(0)
+
+    refusal, said = "cons is not executed because it is not in the whitelist.\n", []
+    answers = ["\n", "\n", refusal, refusal, "\n", CONS, CONS, "\n"]
+    monkeypatch.setattr(bypass.names, "look_up", look_up)
+    monkeypatch.setattr(bypass, "_cons", cons)
+    own = SimpleNamespace(session=SimpleNamespace(id=0x1D))
+    with trio.move_on_after((len(answers) - 0.5) * ASKED_EVERY_S):
+        await Bypassers([("127.0.0.1", 1)], own, ClientRelay([], []), said.append).keep_telling()
+    nobody = "no client is left past the relay"
+    assert [line.partition(":")[0] for line in said] == [
+        nobody,
+        "no list of clients from 127.0.0.1",
+        nobody,
+        "writing past the relay",
+        nobody,
+    ]

@@ -55,6 +55,25 @@ async def test_who_comes_close_waits_for_a_source_that_is_slow(servers: Ensemble
         assert len(copy.znodes) == FEW + 1
 
 
+async def test_the_last_catch_up_has_a_write_that_its_server_has_yet_to_apply(servers):
+    await servers.elected()
+    lagging = next(each for each in (1, 2, 3) if each != servers.leader)
+    async with servers.connect(lagging) as source, servers.connect(servers.leader) as writer:
+        copy = Copy(source, SimpleNamespace(_requests=Taking()), lambda *_: None)
+        await copy.look()
+
+        async def catch_up():
+            await copy.catch_up()
+            assert "/late" in copy.znodes
+
+        servers.pause(lagging)
+        await writer.create("/late")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(catch_up)
+            await trio.sleep(0.5)
+            servers.resume(lagging)
+
+
 @pytest.fixture
 async def sides(with_super_user, autojump_clock):
     """Two ensembles, the copy between them, and a switch whose relay has no clients."""
@@ -75,6 +94,35 @@ async def test_a_changed_acl_is_copied_if_the_relay_names_it(sides):
     await sides.source.set_acls("/a", READ_ONLY)
     await sides.copy.catch_up(["/a"])
     assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
+
+
+async def test_an_acl_that_changes_behind_the_last_scan_is_copied(sides):
+    async def look_and_miss_it():
+        await look()
+        await sides.source.set_acls("/a", READ_ONLY)
+        sides.relay._changed_acls.add("/a")
+
+    look, sides.copy.look = sides.copy.look, look_and_miss_it
+    await sides.switch.carry_out()
+    assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
+
+
+async def test_a_parent_has_the_sources_stat_after_each_change_of_its_children(sides):
+    for change in (sides.source.create, sides.source.delete):
+        await change("/a/b")
+        await sides.source.create("/other-", sequence=True)  # the two zxids must differ
+        await sides.copy.catch_up()
+        assert await sides.target.exists("/a") == await sides.source.exists("/a")
+
+
+async def test_a_transfer_that_is_cancelled_loses_no_change(sides):
+    await sides.source.create("/b", b"new")
+    while "/b" not in sides.copy.znodes:
+        await sides.copy._feed.work()
+    with trio.move_on_after(0):
+        await sides.copy.carry_over()
+    await sides.copy.catch_up()
+    assert (await sides.target.get("/b")).data == b"new"
 
 
 async def test_a_znode_that_is_gone_when_its_acl_is_read_counts_as_not_copied(sides):
@@ -126,6 +174,18 @@ async def test_ephemeral_znodes_that_were_adopted_are_taken_back(sides):
     assert (await sides.target.get_children("/a"), [*sides.copy._kept]) == ([], ["/", "/a"])
     source, target = [await side.exists("/a") for side in (sides.source, sides.target)]
     assert (target.cversion, target.pzxid) == (source.cversion, source.pzxid)
+
+
+async def test_a_later_refusal_does_not_take_back_what_an_earlier_switch_adopted(sides):
+    await sides.source.create("/a/e", ephemeral=True)
+    await sides.copy.catch_up()
+    await sides.copy.adopt({sides.source.session.id: sides.target.session.id})
+    await sides.copy.disown()
+    await sides.source.delete("/a/e")
+    await sides.source.create("/a/e", b"persistent")
+    await sides.copy.catch_up()
+    await sides.copy.disown()
+    assert (await sides.target.get("/a/e")).data == b"persistent"
 
 
 async def test_a_switch_is_refused_while_a_znode_cannot_be_read(sides):

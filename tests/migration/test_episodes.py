@@ -43,9 +43,9 @@ class RelayInMemory(ClientRelay):
             self.reached.append((to_target, request))
             await server.send_all(encode_frame(jute.encode(ConnectResponse(0, 4000, 7, SECRET))))
 
-    async def client(self, session=0, password=SECRET):
+    async def client(self, session=0, password=SECRET, timeout_ms=4000):
         client, here = memory_stream_pair()
-        request = ConnectRequest(0, 5, 4000, session, password)
+        request = ConnectRequest(0, 5, timeout_ms, session, password)
         await client.send_all(encode_frame(jute.encode(request)))
         self.nursery.start_soon(self.serve, here)
         return client
@@ -84,6 +84,36 @@ async def test_no_client_reaches_the_old_ensemble_once_the_relay_is_shut(relay):
         assert relay.connections == 0
         await relay.open(to_target=False)
         await wait_all_tasks_blocked()
+
+
+async def test_a_waiting_client_stays_out_if_the_relay_shuts_again_at_once(relay):
+    await relay.shut()
+    for _ in range(30):  # Trio runs the two tasks in either order
+        await relay.client()
+        await wait_all_tasks_blocked()
+        await relay.open(to_target=False)
+        await relay.shut()
+        await wait_all_tasks_blocked()
+        assert relay.connections == 0
+
+
+async def test_a_client_that_left_between_two_switches_is_not_known_at_the_second(relay):
+    await relay.client()
+    await wait_all_tasks_blocked()
+    for known in ({7}, set()):
+        await relay.shut()
+        assert await relay.own_sessions() == known
+        await relay.open(to_target=False)
+
+
+@pytest.mark.parametrize("asked_ms", [1000, 60_000])
+async def test_a_session_expires_by_the_timeout_that_its_server_granted(relay, asked_ms):
+    await relay.client(timeout_ms=asked_ms)
+    await trio.sleep(3.9)
+    await relay.shut()
+    assert not relay.sessions[7].has_expired
+    await trio.sleep(0.2)
+    assert relay.sessions[7].has_expired
 
 
 async def test_a_moved_session_needs_its_password_and_a_replica_with_the_whole_copy(relay):

@@ -2,6 +2,7 @@
 
 import resource
 import socket
+from types import SimpleNamespace
 from typing import Any
 
 import attrs
@@ -10,9 +11,9 @@ import trio
 from trio.testing import memory_stream_pair
 
 from coord.cli.migrate import Migration
-from coord.client import ClientConfig, QuotaExceeded
+from coord.client import ClientConfig, QuotaExceeded, State
 from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
-from coord.migration.switch import NotYet, Switch
+from coord.migration.switch import STOPPED_S, NotYet, Switch
 from coord.wire.address import Address
 from coord.wire.records import ConnectRequest
 from tests.ensemble.processes import reserve_ports
@@ -86,6 +87,23 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_new_one_does_not_ans
     told = [(round(at_s - began), what) for at_s, what in door.told]
     assert told == [(0, "shut"), (5, "old"), (60, "old")]
     assert door.moved == {}
+
+
+async def test_late_writes_are_watched_until_one_outage_is_long_enough(autojump_clock, nursery):
+    async def late_changes():
+        yield await trio.sleep_forever()
+
+    async def come_and_go():
+        for state, seconds in [(State.AWAY, STOPPED_S - 2), (State.CONNECTED, 2)] * 2:
+            old.state = state
+            await trio.sleep(seconds)
+        old.state = State.AWAY
+
+    old, copy = SimpleNamespace(), SimpleNamespace(late_changes=late_changes)
+    nursery.start_soon(come_and_go)
+    await trio.sleep(0.5)  # the watch reads the state between two changes
+    await Switch(old, None, copy, None, print).watch_late_writes(None)
+    assert trio.current_time() == pytest.approx(3 * STOPPED_S, abs=1)
 
 
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):

@@ -5,6 +5,7 @@ import io
 import pytest
 
 from coord.state.record import OPEN_ACL, stat_of
+from coord.state.tree import DataTree
 from coord.zookeeper.backup import converted, record_of
 from coord.zookeeper.export import _stored, state_in, write_snapshot
 from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
@@ -22,6 +23,19 @@ def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
     assert stat_of(record).ephemeral_owner == 0
     expected = length.to_bytes(4, signed=True) + (data or b"") + STORED_STAT.pack(9, *stat)
     assert _stored(b"/a", record, {OPEN_ACL: 9}) == expected
+
+
+@pytest.mark.parametrize(("logged", "mzxid", "pzxid"), [(50, 7, 8), (5, 50, 8), (5, 7, 50)])
+def test_an_imported_state_goes_on_from_its_newest_zxid(tmp_path, logged, mzxid, pzxid):
+    """A fuzzy snapshot is ahead of logs that were cut short, and tokens must still grow."""
+    with scratch_tree(tmp_path) as tree:
+        tree.begin_as_new_server()
+        tree.put(b"/a", StoredZnode(b"", OPEN_ACL, 1, mzxid, 0, 0, 0, 0, 0, 0, pzxid))
+        tree.zxid = logged
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+    with state_in(backup, tmp_path, print) as store:
+        assert DataTree(store).zxid == 50
 
 
 def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):

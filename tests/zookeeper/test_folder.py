@@ -16,7 +16,7 @@ from coord.zookeeper import backup
 from coord.zookeeper.folder import MissingFiles, newest_snapshot
 from coord.zookeeper.snapshots import HEAD, STORED_STAT, read_snapshot
 from coord.zookeeper.transactions import DamagedFile
-from coord.zookeeper.tree import scratch_tree, stored_acl
+from coord.zookeeper.tree import SEALED_ACL, scratch_tree, stored_acl
 
 SNAPPY = b64decode(
     "glNOQVBQWQAAAAABAAAAAQAAAJ7JAyBaS1NOAAAAAv8NAQAACQEAAQkHBQgBDAEEPAV3b3JsZAAAAAZhbnlvbmUNIwAA"
@@ -89,6 +89,14 @@ def test_an_import_does_not_hold_the_snapshot_in_memory(tmp_path, monkeypatch, s
     assert not list(tmp_path.glob(".*"))
 
 
+def test_a_znode_may_be_longer_than_several_blocks(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.zookeeper.snapshots._BLOCK_BYTES", 32)
+    (path := tmp_path / "snapshot.0").write_bytes(snapshot_of(1, 100))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, print)
+        assert [znode.data for _path, znode in tree.znodes()] == [bytes(100)] * 3
+
+
 def resealed(snapshot):
     data = snapshot[:-13]
     return data + adler32(data).to_bytes(8) + snapshot[-5:]
@@ -104,6 +112,7 @@ DAMAGED = {
         resealed(WHOLE.replace(b"/1\0\0\0\1\0", b"/1\xff\xff\xff\xfe")),
         "is damaged, or",
     ),
+    "no deflate stream": (".gz", gzip.compress(WHOLE)[:10] + b"\xff" * 20, "is damaged, or"),
     "gzip's checksum, far behind the znodes": (
         ".gz",
         gzip.compress(WHOLE + bytes(3 << 20), 1)[:-8] + bytes(8),
@@ -123,7 +132,7 @@ def test_a_damaged_snapshot_is_passed_over_only_for_an_older_one(tmp_path, suffi
         assert (why in told, tree.zxid) == (True, 5)
 
 
-def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number(tmp_path):
+def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number_or_is_sealed(tmp_path):
     acl = (Acl(1, Id("ip", "10.0.0.1")),)
     table = (1).to_bytes(4) + (7).to_bytes(8) + jute.encode(AclList(acl))
     stats = (STORED_STAT.pack(number, *[0] * 9) for number in (-1, 7))
@@ -132,3 +141,6 @@ def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number(tmp_path):
     with scratch_tree(tmp_path) as tree:
         read_snapshot(tree, path, 0, lambda *_: None)
         assert {znode.acl for _path, znode in tree.znodes()} == {stored_acl(acl)}
+        path.write_bytes(resealed(HEAD + bytes(4) + znodes))  # a fuzzy one may lack the ACL
+        read_snapshot(tree, path, 0, lambda *_: None)
+        assert {znode.acl for _path, znode in tree.znodes()} == {SEALED_ACL}

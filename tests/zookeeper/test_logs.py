@@ -59,6 +59,13 @@ def test_replay_starts_inside_the_log_that_holds_the_snapshots_zxid(tree, tmp_pa
     assert [*replayed(tree, tmp_path)] == [b"/", b"/b"]
 
 
+def test_logs_are_replayed_in_the_order_of_their_zxids_not_of_their_names(tree, tmp_path):
+    for zxid in (0xF, 0x10):
+        write_log(tmp_path, {zxid: create(b"/%x" % zxid)})
+    tree.zxid = 0xE
+    assert [*replayed(tree, tmp_path)] == [b"/", b"/10", b"/f"]
+
+
 def test_a_new_epoch_must_begin_with_its_first_transaction(tree, tmp_path):
     write_log(tmp_path, {1: create(b"/a"), EPOCH + 1: create(b"/b"), 2 * EPOCH + 2: create(b"/c")})
     with pytest.raises(MissingFiles, match="between 0x100000001 and 0x200000002"):
@@ -71,6 +78,9 @@ def test_a_bad_record_is_a_torn_end_only_if_nothing_follows(tree, tmp_path):
     log.write_bytes(data.replace(b"/a", b"/?"))
     with pytest.raises(DamagedFile, match="from byte 16"):
         replayed(tree, tmp_path)
+    log.write_bytes(data[: data.index(b"/a")] + bytes(3 << 20) + data[16:])
+    with pytest.raises(DamagedFile, match="from byte 16"):
+        replayed(tree, tmp_path)
     log.write_bytes(data[: data.index(b"/b")] + bytes(100))
     assert [*replayed(tree, tmp_path)] == [b"/", b"/a"]
 
@@ -80,11 +90,17 @@ def test_a_parents_counter_only_rises(tree, tmp_path):
     assert replayed(tree, tmp_path)[b"/"].creates == 5
 
 
-def test_a_deletion_removes_what_the_snapshot_has_of_a_later_subtree(tree, tmp_path):
-    for path in (b"/a", b"/a/b", b"/a/b/c", b"/a0", b"/a0/b"):
+@pytest.mark.parametrize(
+    ("change", "left"),
+    [((OpCode.DELETE, jute.encode(Delete(b"/a"))), ()), (create(b"/a"), (b"/a",))],
+    ids=["delete", "create"],
+)
+def test_a_replay_removes_what_the_snapshot_has_of_a_later_subtree(tree, tmp_path, change, left):
+    siblings = (b"/a-", b"/a-/b", b"/a0", b"/a0/b")  # they sort right before and after /a/
+    for path in (b"/a", b"/a/b", b"/a/b/c", *siblings):
         tree.put_empty(path)
-    write_log(tmp_path, {1: (OpCode.DELETE, jute.encode(Delete(b"/a")))})
-    assert [*replayed(tree, tmp_path)] == [b"/", b"/a0", b"/a0/b"]
+    write_log(tmp_path, {1: change})
+    assert {*replayed(tree, tmp_path)} == {b"/", *left, *siblings}
 
 
 def test_a_failed_multi_changes_nothing(tree, tmp_path):
@@ -95,6 +111,11 @@ def test_a_failed_multi_changes_nothing(tree, tmp_path):
 
 def test_a_snappy_reference_may_overlap_its_own_output():
     assert _expanded(b"\x07\x04ab\x12\x02\x00") == b"abababa"
+
+
+@pytest.mark.parametrize("reference", [b"\x01\x04", b"\x0e\x04\0", b"\x0f\x04\0\0\0"])
+def test_a_snappy_reference_has_its_distance_in_one_two_or_four_bytes(reference):
+    assert _expanded(b"\x09\x0cabcd" + reference + b"\0y") == b"abcdabcdy"
 
 
 @pytest.mark.parametrize(("size", "told"), [(60, b"\xec"), (61, b"\xf0<"), (300, b"\xf4\x2b\x01")])
