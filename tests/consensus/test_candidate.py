@@ -12,6 +12,7 @@ from coord.consensus.epochs import make_epoch
 from coord.consensus.journal import Journal
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry
 from coord.consensus.messages import Fetch, History, LogPrefix, Prepare, Promise, TimeoutNow
+from coord.consensus.node import Node
 from coord.consensus.role import Follow, Lead, NodeState, RoleName
 from coord.consensus.settings import Limits, NodeSettings, Recovered
 from tests.consensus.scripted import FIRST, ScriptedNode, prefix
@@ -229,3 +230,28 @@ def test_a_fetch_that_gets_no_answer_is_sent_again():
     core.now_ms = candidate.deadline_ms
     assert candidate.tick() is None
     assert [peer for peer, sent in core.effects.send if isinstance(sent, Fetch)] == [2, 2]
+
+
+def test_the_longest_loss_among_the_damaged_logs_decides_whether_it_may_lead():
+    candidate, _ = standing()
+    assert candidate.receive(2, promise(2, HELD, 8, owed=12)) is None
+    assert candidate.receive(3, promise(3, HELD, 8, owed=9)) is None
+
+
+def test_it_asks_a_voter_with_a_whole_log_to_stand_even_one_that_failed_in_an_earlier_epoch():
+    candidate, core = fetching(50)
+    core.asked_to_stand[2] = OLDER
+    candidate.receive(4, promise(4, HELD, 60, owed=70))
+    candidate.receive(2, History(OWN, LogPrefix(40, 5), 50, ()))
+    assert core.effects.send == [(2, TimeoutNow(OWN))]
+
+
+def test_an_empty_peer_does_not_make_a_single_voter_forget_the_ensemble_that_it_has_met():
+    observers = (attrs.evolve(each, role=MemberRole.OBSERVER) for each in MEMBERS[1:3])
+    settings = NodeSettings(id=1, disk_id=101, members=(MEMBERS[0], *observers), quorums="majority")
+    node = Node(settings, Recovered(), SimulatedDisk(101), min, 0)
+    node.connected(2, 102, belongs=True)
+    node.connected(3, 103, belongs=False)
+    for now_ms in range(0, 5000, 100):
+        node.tick(now_ms)
+    assert node.role is RoleName.FOLLOWER

@@ -144,3 +144,31 @@ def test_only_an_ensemble_with_the_state_of_another_replaces_it_whatever_the_clo
     assert has_replaced(restored, old)
     assert not has_replaced(old, restored)
     assert not has_replaced(ensemble_number(6000, chance=1), old)
+
+
+@pytest.mark.parametrize(
+    "check",
+    [
+        lambda rules, voters: checks.has_room(rules, set(voters)),
+        lambda rules, voters: checks.discard_suffices(rules, disks(voters)),
+        lambda rules, voters: checks.promise_suffices(rules, disks(voters)),
+        lambda rules, voters: checks.commit_reaches(rules, dict.fromkeys(disks(voters), 9)),
+        lambda rules, voters: checks.read_confirmation_reaches(
+            rules, dict.fromkeys(disks(voters), 9)
+        ),
+    ],
+    ids=["room", "discard", "promise", "commit", "read"],
+)
+def test_during_a_change_a_check_holds_only_as_far_as_in_both_configurations(check):
+    sides = [ruled_by(quorums) for quorums in ("simple L=2 R=4", "simple L=4 R=2")]
+    settings = NodeSettings(id=1, disk_id=101, members=MEMBERS, quorums="majority")
+    for old, new in sides, sides[::-1]:
+        both = Membership((*old.in_force, *new.in_force), settings)
+        for voters in (1,), (1, 2, 3), (1, 2, 3, 4):
+            assert check(both, voters) == min(check(old, voters), check(new, voters))
+
+
+def test_a_change_of_the_quorums_alone_is_joint_and_one_of_the_settings_is_not():
+    before = Configuration(7, b"", "majority", MEMBERS)
+    assert attrs.evolve(before, quorums="simple L=4 R=2").after(before, 5).is_joint
+    assert not attrs.evolve(before, settings=b"new").after(before, 5).is_joint

@@ -7,6 +7,7 @@ from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.fast_forced import Word, promised_words
+from coord.consensus.fast_leader import STEADY
 from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
@@ -289,3 +290,65 @@ def test_a_voter_that_has_lost_a_vote_says_so_and_votes_only_in_a_later_window()
     assert [word.are_all for _, word in one.take(m.FinalWord)] == [False]
     open_window(one, 2)
     assert one.node.window == 2
+
+
+def test_a_candidate_counts_its_own_votes_only_in_the_best_epoch():
+    one = voter()
+    one.hear(3, m.Offer(FIRST, 1, b"vote"))
+    for epoch, count in (FIRST, 1), (LATER, 0):
+        assert len(promised_words((1, 1), one.node._journal, {}, epoch)[1, 1].entries) == count
+
+
+def test_a_window_that_decides_many_entries_resets_the_pause():
+    one = leader()
+
+    def offer(*payloads: bytes) -> None:
+        """The leader offers b"own", and its peers vote for these payloads."""
+        before, window = one.last, one.node.window
+        one.node.offer(b"own")
+        one.run()
+        for peer, payload in zip(one.peers, payloads, strict=True):
+            (vote,) = entries_after(before, one.node.epoch, payload)
+            one.hear(peer, m.Vote(one.node.epoch, window, peer, (prefix(before), prefix(vote))))
+
+    for _ in range(2):
+        for _ in range(STEADY):
+            offer(b"own", b"own")
+        offer(b"by 2", b"by 3")
+        one.acknowledge(2, one.last.index)
+        assert pause_ms(one) == 200
+
+
+def test_a_late_close_neither_ends_a_later_window_nor_learns_of_its_votes():
+    one = voter()
+    open_window(one, 2)
+    one.hear(3, m.Offer(FIRST, 2, b"later"))
+    one.hear(2, m.CloseWindow(FIRST, 1, prefix(one.last)))
+    assert (one.node.window, [word.entries for _, word in one.take(m.FinalWord)]) == (2, [()])
+
+
+def test_a_voter_whose_log_is_damaged_gives_no_final_word():
+    one = voter()
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
+    one.disk.entries.pop()
+    one.restart()
+    one.hear(2, m.CloseWindow(FIRST, 1, prefix(one.first)))
+    assert one.take(m.FinalWord) == []
+
+
+def test_missed_offers_are_limited_in_number():
+    one = voter()
+    for number in range(VOTES_MAX + 1):
+        one.hear(3, m.Offer(FIRST, 2, b"%d" % number))
+    assert len(one.node._fast.voting._missed) == VOTES_MAX
+
+
+def test_a_vote_stays_lost_across_writes_and_restarts_until_the_voter_joins_a_later_window():
+    one = voter()
+    one.hear(3, m.Offer(FIRST, 1, b"lost"))
+    one.disk.entries.pop()
+    for window in 1, 1, 2:
+        one.restart()
+        open_window(one, window)
+        one.hear(2, m.CloseWindow(FIRST, window, prefix(one.last)))
+    assert [word.are_all for _, word in one.take(m.FinalWord)] == [False, False, True]

@@ -229,3 +229,71 @@ def test_a_removal_ends_a_replica_only_when_it_has_caught_up(leaders_commit, has
         entry = make_entry(position_after(one.last), FIRST, EntryKind.CONFIGURATION, each.encode())
         one.hear(2, m.Propose(FIRST, 1, prefix(one.last), leaders_commit, (entry,)))
     assert (one.node.has_stable_members, one.node.has_left) == (True, has_left)
+
+
+def test_a_candidate_stands_above_the_epochs_that_its_pre_vote_has_shown():
+    one = ScriptedNode()
+    one.hear(3, m.PreVoteReply(one.pre_vote().nonce, 3, granted=True, promised=LATER))
+    assert one.node.epoch == make_epoch(6, 1)
+
+
+def test_a_follower_commits_by_itself_only_under_an_established_leader_and_up_to_its_disk():
+    one = ScriptedNode()
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2))
+    entries = entries_after(one.first, LATER, b"", b"3", b"4")
+    one.hear(3, m.Propose(LATER, 2, prefix(one.first), 1, entries))
+    one.hear(3, m.Ack(LATER, 3, 3, 3))
+    assert one.node.commit_index == 1
+    one.hear(3, m.Commit(LATER, 2))
+    one.hear(2, m.Ack(LATER, 2, 4, 4))
+    assert one.node.commit_index == 3
+
+
+def test_the_reply_to_a_heartbeat_claims_no_entry_until_the_epoch_is_durable():
+    one = ScriptedNode()
+    beat = m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2)
+    one.hear(3, beat)
+    one.disk_works = False
+    one.hear(3, m.Propose(LATER, 2, prefix(one.first), 1, entries_after(one.first, LATER, b"")))
+    for _ in range(2):
+        one.hear(3, beat)
+        one.disk_works = True
+        one.run()
+    assert [reply.stored for _, reply in one.take(m.HeartbeatReply)] == [-1, -1, 2]
+
+
+def test_a_repeated_pre_vote_still_says_that_the_leader_has_asked_for_it():
+    one = ScriptedNode()
+    one.hear(2, m.TimeoutNow(FIRST))
+    assert one.pre_vote().succeeds == FIRST
+
+
+def test_in_each_outage_the_first_pre_vote_is_repeated_within_a_heartbeat():
+    one = ScriptedNode()
+    for _ in range(2):
+        one.heartbeat()
+        one.pre_vote()
+        one.wait(one.settings.heartbeat_ms)
+        assert one.take(m.PreVote)
+        one.wait(3000)
+
+
+def test_a_replica_that_has_lost_its_whole_log_does_not_pass_for_an_empty_one():
+    one = ScriptedNode()
+    one.disk.entries.clear()
+    one.restart()
+    one.hear(3, m.PreVote(0, 3, 1, True, 0))
+    assert [reply.granted for _, reply in one.take(m.PreVoteReply)] == [False]
+    assert one.node.progress() == DiskProgress(FIRST, FIRST, 1)
+
+
+def test_a_replica_asks_for_its_lost_entries_from_where_its_log_ends_by_now():
+    one = ScriptedNode()
+    entries = entries_after(one.first, FIRST, b"2", b"3")
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    del one.disk.entries[1:]
+    one.restart()
+    one.wait(10)
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries[:1]))
+    one.wait(2 * one.settings.heartbeat_ms)
+    assert [lost.before.index for _, lost in one.take(m.Lost)] == [1, 1, 2, 2]

@@ -225,7 +225,7 @@ def test_a_log_that_lost_its_newest_configuration_knows_the_one_before(bench):
     bench.store()
     assert journal.configurations.newest.index == 9
     del bench.disk.entries[-4:]
-    found = bench.recovered().configurations.newest
+    found = Journal(Recovered(bench.disk.hard), bench.disk, tail_bytes_max=1).configurations.newest
     assert (found.index, found.quorums) == (5, "simple L=1 R=1")
 
 
@@ -375,3 +375,37 @@ def test_a_truncated_configuration_gives_way_to_its_predecessor_and_not_to_an_ol
     known = ConfigurationLog([CONFIGURATION, third], commit_index=4)
     known.truncate(after=4, commit_index=4)
     assert (known.newest.settings, known.newest_index) == (b"2nd", 3)
+
+
+def test_a_configuration_that_names_no_disk_for_a_member_speaks_against_none():
+    learner = attrs.evolve(MEMBERS[2], disk_id=0, role=MemberRole.LEARNER)
+    newest = attrs.evolve(CONFIGURATION, members=(*MEMBERS[:2], learner)).after(CONFIGURATION, 5)
+    assert not ConfigurationLog([newest], commit_index=5).has_replaced_disk(3, 33, after=0)
+
+
+def test_a_snapshot_voids_the_old_entries_and_is_reported_though_a_later_write_shares_its_flush(
+    bench,
+):
+    journal = bench.journal
+    first, *_ = bench.lead(1 << 16, 4)
+    journal.commit(1)
+    bench.store()
+    *_, last, following = chained(position_after(first), 1 << 16, 6, b"other")
+    snapshot = InstalledSnapshot(6, last.epoch, last.chain, "tree", CONFIGURATION)
+    journal.install(snapshot)
+    assert journal.log.durable_index == 1
+    bench.collect()
+    journal.append([following, *chained(position_after(following), 1 << 16, 3)])
+    bench.collect()
+    bench.disk.sync(journal.number)
+    assert journal.stored(journal.number) == snapshot
+    assert len(journal.log.in_memory(9)) == 4
+
+
+def test_a_log_that_has_grown_past_its_loss_records_its_new_end(bench):
+    bench.lead(1 << 16, 3)
+    bench.store()
+    bench.disk.entries.pop()
+    journal = bench.recovered()
+    journal.append(chained(journal.log.last, 1 << 16, 2))
+    assert journal.collect().hard.reach == journal.log.last

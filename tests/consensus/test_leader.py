@@ -8,6 +8,7 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.replication import Progress
+from coord.consensus.role import Flow
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix
 
@@ -291,3 +292,54 @@ def test_another_heir_replaces_that_of_a_hand_over_in_progress():
         one.node.resign(heir)
         one.run()
         assert [peer for peer, _ in one.take(m.TimeoutNow)] == [heir]
+
+
+def test_a_change_does_not_count_on_a_voter_without_a_connection_nor_on_its_lost_disk():
+    one = ScriptedNode().lead()
+    one.node.disconnected(3)
+    wanted = attrs.evolve(one.configuration, quorums="simple L=1 R=3")
+    assert "3 is missing or behind" in one.node.why_not(wanted)
+    one.node.connected(3, disk_id=99)
+    assert one.node.peers[1].stored == -1
+
+
+@pytest.mark.parametrize(("quorums", "hands_over"), [("majority", True), ("simple L=3 R=2", False)])
+def test_a_hung_disk_makes_a_leader_hand_over_only_if_the_others_can_elect(quorums, hands_over):
+    one = ScriptedNode(3, quorums, limits=Limits(uncommitted=1000)).lead()
+    one.disk_works = False
+    propose(one, 1000)
+    one.wait(1500, one.peers)
+    assert bool(one.take(m.TimeoutNow)) == hands_over
+
+
+def test_a_voter_that_no_longer_answers_is_not_asked_to_take_over():
+    one = ScriptedNode().lead()
+    one.wait(1200, [3])
+    one.node.resign()
+    one.run()
+    assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]
+
+
+def test_the_end_of_a_transfer_cancels_only_that_members_next_snapshot():
+    one = ScriptedNode().lead()
+    for peer in one.peers:
+        one.node.connected(peer, disk_id=99)
+        one.node.receive(peer, m.Promise(one.node.epoch, 0, 99, 0, 5, (m.LogPrefix(5, 1),), 0))
+    one.node.transfer_ended(2)
+    assert [each.peer for each in one.node.take_effects().snapshots] == [3]
+
+
+def test_a_late_answer_to_a_heartbeat_takes_no_contact_back():
+    progress = Progress(2, in_flight_max=100)
+    for number in 2, 1:
+        progress.answer(m.HeartbeatReply(FIRST, number, 100 * number, 2, 5, 5))
+    assert (progress.answered_round, progress.contact_ms) == (2, 200)
+
+
+def test_a_member_that_has_lost_the_history_that_it_gathered_gets_none_until_it_promises_again():
+    progress = Progress(2, in_flight_max=100)
+    progress.begin(after=5, current_round=1)
+    progress.sent(9, 10)
+    progress.mark(2)
+    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
+    assert progress.flow is Flow.UNKNOWN

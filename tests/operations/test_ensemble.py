@@ -13,6 +13,7 @@ from coord.wire.requests import EntriesReply, EntriesRequest, PingRequest, Recon
 from tests.operations.server import (
     SETTINGS,
     TIME_MS,
+    LoneReplica,
     RecordingAudience,
     configuration,
     error_of,
@@ -110,3 +111,10 @@ def test_only_a_super_user_reads_the_log_even_if_the_ensemble_has_none():
         shell.connection(1).ask(OpCode.ENTRIES, EntriesRequest(0))
     shell.run("auth digest super:test")
     assert shell.connection(1).ask(OpCode.ENTRIES, EntriesRequest(0)).entries == (b"secret",)
+
+
+def test_a_configuration_without_a_time_leaves_the_time_of_the_state():
+    server = LoneReplica()
+    server.connect()
+    server.machine.configure(configuration(), 0)
+    assert server.machine.time_ms == server.time_ms

@@ -196,3 +196,9 @@ def test_a_soft_limit_is_reported_where_there_is_no_hard_one(limits):
     shell = MachineShell()
     assert shell.run(f"{limited(limits)}; create /a/c") == "/a/c"
     assert ("over quota", "/a", "znodes", 2) in shell.server.audience.heard
+
+
+def test_a_soft_limit_beside_a_hard_one_is_ignored():
+    shell = MachineShell()
+    shell.run(limited("count=2,countHardLimit=3"))
+    assert [shell.run(f"create /a/{name}") for name in "cd"] == ["/a/c", "-125"]

@@ -128,3 +128,7 @@ def test_syntax_is_judged_without_the_members(joining, leaving, readable):
 
 def test_the_usual_election_port_is_always_a_port():
     assert [usual_election_port(port) for port in (2888, 64535, 64536)] == [3888, 65535, 63536]
+
+
+def test_only_a_voter_is_readmitted():
+    assert readmitted(changed(FOURTH), {4: 104}) is None

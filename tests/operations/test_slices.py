@@ -11,7 +11,7 @@ from coord.consensus.configuration import Configuration
 from coord.operations import batch
 from coord.operations.machine import StateMachine
 from coord.operations.multi import CHANGED_BYTES_MAX
-from coord.operations.refounding import refound
+from coord.operations.refounding import ZXIDS_APART, refound
 from coord.operations.sessions import (
     AttachRequest,
     CountedRequest,
@@ -498,3 +498,25 @@ def test_a_multi_read_refuses_a_listing_that_needs_slices():
     shell = SlicingShell()
     shell.entry(["create /a", *(f"create /a/{n}" for n in range(SLICE_NAMES + 1))])
     assert shell.run("multiread ls /a") == "-5"
+
+
+def test_a_quota_that_is_too_large_takes_the_whole_budget_whatever_the_stores_order():
+    shell, small = owning(30), "/zookeeper/quota/b"
+    shell.run(f"create {QUOTA}; create {LIMITS}; create /b data; create {small}")
+    shell.run(f"create {small}/zookeeper_limits")
+    shell.entry([f"create {STATS}", f"create {small}/zookeeper_stats"])
+    assert shell.run(f"get {small}/zookeeper_stats") == "count=1,bytes=0"
+
+
+def test_counting_is_given_up_when_the_quota_is_made_anew():
+    shell = owning(3000)
+    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
+    counting = shell.machine.counting()
+    assert next(counting) is None
+    shell.run(f"delete {STATS}; create {STATS}")
+    assert next(counting) is not None
+
+
+def test_each_restore_makes_the_zxid_jump():
+    store, founding = owning(0).store, Configuration.decode(configuration())
+    assert [refound(store, founding, TIME_MS) // ZXIDS_APART for _ in range(2)] == [1, 2]

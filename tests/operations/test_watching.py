@@ -52,6 +52,11 @@ EVENTS = [
     ("nothing is told", f"existsw /a; 2: create /a x {HIDDEN}", ""),
     ("but it is spent", f"create /a; getw /a; setacl /a {HIDDEN}; 2: delete /a; 2: create /a", ""),
     ("a list goes by its own", f"create /a; lsw /a; 2: create /a/b x {HIDDEN}", "children /a"),
+    (
+        "also when a child goes",
+        f"create /a; create /a/b x {HIDDEN}; lsw /a; 2: delete /a/b",
+        "children /a",
+    ),
     ("recursive watches, too", f"addwatch / {RECURSIVE}; 2: create /a x {HIDDEN}", ""),
     ("those set again, too", f"create /a x {HIDDEN}; setwatches 0 /a /a /a", ""),
     # Watches that are set again.

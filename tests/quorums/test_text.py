@@ -294,3 +294,8 @@ def test_a_counting_system_needs_a_voter():
 def test_too_many_fast_quorums_are_refused_unchecked():
     others = ",".join(map(str, range(1, 15)))
     assert "too many quorums" in refusal(15, f"replication=15 fast=15*choose(7,{others})")
+
+
+@pytest.mark.parametrize("side", ["replication", "election", "fast"])
+def test_a_number_right_after_the_name_of_a_side_is_a_replica_id(side):
+    assert greatest_id(f"{side}=5*1") == 5

@@ -120,3 +120,10 @@ def test_a_change_of_the_quorums_needs_the_old_ones_and_the_new_ones():
 def test_a_voter_that_no_quorum_names_is_no_spare():
     system = parse("replication=choose(2, 1, 2, 3)", FIVE)
     assert [spare(system.replicates, up) for up in (set(FIVE), {2, 3, 4}, {3, 4, 5})] == [1, 0, -1]
+
+
+def test_a_search_that_is_cut_short_promises_no_more_than_it_has_tried():
+    """Two failures stop this system, but it has too many pairs to try."""
+    others = ",".join(map(str, range(3, 101)))
+    system = parse(f"replication=(1+2)*choose(50,{others})", range(1, 101))
+    assert spare(system.replicates, set(range(1, 101))) == 1

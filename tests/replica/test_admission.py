@@ -328,3 +328,12 @@ def test_clients_wait_as_long_for_a_leader_at_the_second_loss_as_at_the_first():
         served.pass_time(READ_ONLY_AFTER_MS)
         assert not patient.is_cut
         served.pass_time(0, is_led=True)
+
+
+def test_the_owner_of_an_ephemeral_znode_is_not_sent_away_when_reads_begin():
+    served = Served()
+    holder = reader_of(served, OFF)
+    holder.create("/lock", flags=1)
+    served.commit()
+    lose_quorum(served)
+    assert (served.clients.admission.is_read_only, holder.is_cut) == (True, False)

@@ -285,3 +285,17 @@ def test_a_parked_write_asks_for_the_round_that_sends_it_on(served, client):
     served.clients.back_pressure.park(client.connection, put(1, b"1"))
     served.clients.go_on()
     assert (served.clients.origin.unsent, served.clients.back_pressure.can_go_on) == (1, True)
+
+
+def test_a_read_between_writes_counts_once_however_many_writes_follow(served, client):
+    client.ask([put(xid, b"1") if xid % 2 == 0 else get(xid) for xid in range(19)])
+    assert len(served.clients.origin.pending) == 10
+
+
+def test_a_replica_has_work_while_a_request_is_parked(served, client):
+    client.ask([get(xid) for xid in range(10)])
+    served.pass_time(10)
+    assert served.clients.have_work
+    taken(client)
+    served.pass_time(10)
+    assert not served.clients.have_work

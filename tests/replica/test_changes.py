@@ -6,6 +6,7 @@ import pytest
 from coord import jute
 from coord.consensus.configuration import MemberRole
 from coord.consensus.leader import BEHIND_MAX
+from coord.consensus.messages import HeartbeatReply
 from coord.replica.changes import Changes, news_in
 from coord.replica.connections import InFlightRequest
 from coord.replica.driver import ReplicaSettings
@@ -13,7 +14,7 @@ from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddr
 from coord.replica.pending_changes import PendingChanges
 from coord.state.genesis import FORMAT_LEVEL
 from coord.state.permissions import digest_id
-from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth
+from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth, ReconfigInProgress
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
 from tests.consensus.scripted import ScriptedNode
@@ -513,3 +514,32 @@ def test_a_member_has_caught_up_only_once_it_has_stored_the_newest_configuration
     for peer, disks in (2, {2: 2}), (3, {2: 2, 3: 3}):
         one.acknowledge(peer, index)
         assert changes._disks() == disks
+
+
+def test_a_new_address_is_recorded_though_a_window_has_to_close_first():
+    ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
+    leader, moved = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    assert leader.node.window
+    leader.changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
+    ensemble.run(500)
+    assert leader.node.configuration.member(moved).client_address == "new:1"
+
+
+def test_a_disk_is_steady_only_since_it_answers_itself():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    changes._note_disks(one.now_ms)
+    one.node.connected(2, disk_id=99)
+    one.hear(2, HeartbeatReply(one.node.epoch, 99, one.now_ms, 99, 2, 2))
+    changes._note_disks(one.now_ms + 50)
+    assert changes._heard == {2: (99, one.now_ms + 50), 3: (3, one.now_ms)}
+
+
+def test_a_reconfig_waits_for_the_previous_change_for_one_election_timeout(served):
+    one = ScriptedNode().lead()
+    one.node.change(attrs.evolve(one.configuration, settings=b"uncommitted"))
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    changes.ask(2, ChangeRequest(1, OpCode.RECONFIG, request), 0)
+    for now_ms, errors in (999, []), (1000, [ReconfigInProgress.code]):
+        assert [reply.error for _, reply in changes.answers(served.machine, 2, now_ms)] == errors

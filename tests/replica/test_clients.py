@@ -7,7 +7,8 @@ import pytest
 from coord import jute
 from coord.operations import batch
 from coord.operations.context import Login
-from coord.operations.sessions import AttachRequest, Internal
+from coord.operations.sessions import AttachRequest, Internal, SweepRequest
+from coord.operations.slices import BUDGET
 from coord.replica.clients import CHECKS_PER_MS, Clients
 from coord.replica.connections import GREETING_MS, KEPT_PAUSE_BYTES
 from coord.replica.outbox import NOWHERE
@@ -441,3 +442,26 @@ def test_a_session_that_has_moved_away_is_no_longer_connected_here(served, clien
     activity, connection = served.clients.activity, client.connection
     activity.attach(connection.session_id, connection.attachment + 1)
     assert (client.is_cut, activity.connections) == (True, {})
+
+
+def test_a_close_that_takes_long_is_answered_though_an_old_socket_closes_meanwhile(served, client):
+    for number in range(BUDGET.session + 1):
+        client.create(f"/{number}", flags=1)
+    new, session = served.client(), client.session
+    new.attach(session.session_id, session.password)
+    xid = new.send(OpCode.CLOSE_SESSION)
+    served.commit()
+    served.clients.closed(client.connection)
+    assert new.xids() == []
+    served.clients.origin.submit(Internal.SWEEP, SweepRequest(session.session_id))
+    served.commit()
+    assert new.xids() == [xid]
+
+
+def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
+    client = served.client()
+    client.connect()
+    served.pass_time(5000, is_led=True)
+    served.commit()
+    assert client.welcome().timeout_ms == 4000
+    assert [client.exists("/")] == client.xids()

@@ -221,3 +221,11 @@ def test_a_replica_with_another_state_is_not_blamed_for_its_last_one(ensemble, h
         sessions.reported(wrong, attrs.evolve(own, index=0), now_ms)
     sessions.installed(own.index)  # the leader has no digests now
     assert sessions.reported(wrong, own, now_ms).differs_at == 0
+
+
+def test_a_replica_that_has_fallen_silent_does_not_help_to_outvote_the_leader(ensemble):
+    leader, (silent, wrong) = ensemble[ensemble.leader].replica, ensemble.followers
+    sessions, now_ms = leader.sessions, leader.now_ms
+    differing = attrs.evolve(sessions.take_report(leader.machine, now_ms, 0), digest=1)
+    sessions.reported(silent, differing, now_ms - leader.lease.duration_ms - 1)
+    assert sessions.reported(wrong, differing, now_ms).differs_at == differing.index

@@ -356,3 +356,11 @@ def test_a_pause_of_a_home_begins_beyond_one_lease():
             if list(expiry.overdue(now_ms + 1)):
                 break
         assert now_ms == overdue_ms
+
+
+def test_a_timeout_must_pass_on_the_leaders_clock_too():
+    expiry = new_leader()
+    expiry.reported(HOME, 50_000, [7], 3000)
+    for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # they arrive together
+        expiry.reported(HOME, 50_000 + later_ms, [], 3500)
+    assert [list(expiry.overdue(now_ms)) for now_ms in (4000, 6999, 7000)] == [[], [], [7]]

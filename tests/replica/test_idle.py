@@ -4,6 +4,7 @@ import attrs
 import pytest
 
 from coord.replica.idle import Idleness
+from coord.replica.messages import Echo
 from coord.wire.opcodes import OpCode
 from tests.replica.ensemble import ServedEnsemble
 
@@ -109,3 +110,18 @@ def test_a_peer_on_a_new_link_allows_nothing_until_it_has_reported():
     before = ensemble.node(ensemble.leader)._role._round
     ensemble.run(1200)
     assert ensemble.node(ensemble.leader)._role._round - before >= 8
+
+
+def test_a_replica_without_a_lease_is_not_idle():
+    ensemble, _client = idle()
+    replica = ensemble[ensemble.followers[0]].replica
+    replica._receivers[Echo] = lambda _peer, _message: None
+    ensemble.run(1500)
+    assert (replica.serves, replica.idleness.is_idle) == (False, False)
+
+
+def test_a_request_ends_the_long_wait_for_the_next_heartbeat_at_once():
+    ensemble, _client = idle()
+    leader, client = ensemble[ensemble.leader].replica, ensemble.client(ensemble.leader)
+    ensemble.until(lambda: leader.node.deadline_ms - leader.now_ms > 350)
+    assert heartbeats_in(ensemble, 200, lambda: client.exists("/")) >= 1

@@ -195,3 +195,12 @@ def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(e
     fan_out.is_behind = False
     ensemble[follower.id].round([])
     assert reader.xids() == [xid]
+
+
+def test_further_late_pings_do_not_postpone_the_reply(client):
+    barriers, lease = ReadBarriers(1), ReplicaLease(1000)
+    for since_ms in 500, 600:
+        barriers.add_ping(InFlightRequest(client.connection, -2, 11, since_ms, 0))
+    lease.echo(501)
+    barriers.tick(lease, 600)
+    assert len(barriers.waiting) == 1

@@ -410,3 +410,15 @@ def test_an_empty_replica_says_that_it_founds_no_second_ensemble(here, there, is
 def test_no_ensemble_has_replaced_itself():
     assert has_replaced(LATER, OLDER)
     assert not has_replaced(LATER, LATER)
+
+
+def test_a_stranger_of_another_ensemble_does_not_end_a_restored_replica():
+    stranger = hello(9, 1, ensemble=5, progress=FURTHER)
+    assert "is no member" in Meeting(is_untried=True).refusal(stranger).reason
+
+
+def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():
+    guard = Meeting().links.rollback_guard
+    for stored in 41, 40:
+        guard.hear(2, ack(0x701, stored))
+    assert guard.known(2, 1002) == FURTHER

@@ -274,3 +274,10 @@ def test_it_does_not_end_while_its_replica_has_no_lease(local):
         local.pass_time(100)
     local.pass_time(100, is_led=True)
     assert session_id in local.clients.admission.local
+
+
+def test_its_connection_outlives_a_pause_of_its_replica(local):
+    client = local.client()
+    greeted(client)
+    local.pass_time(2 * client.session.timeout_ms, is_led=True)
+    assert [client.exists("/")] == client.xids()

@@ -209,3 +209,20 @@ def test_a_finished_count_makes_way_for_the_next_one():
             steps.count(machine)
         assert (len(origin.pending), steps.counting) == (1, None)
         origin.resolve(1, number)
+
+
+def test_a_costly_read_counts_even_if_it_fails(served, client):
+    times = iter(range(1000))
+    served.clock = lambda: next(times)  # each takes 1 ms
+    for _ in range(100):
+        client.send(OpCode.GET_CHILDREN, r.GetChildrenRequest("/none", watch=False))
+    assert len(client.xids()) == ClientLimits().busy_ms
+
+
+def test_a_deposed_leader_stops_counting(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    leader.machine.counting = lambda: (None for _ in range(10**9))
+    ensemble.until(lambda: leader._long_steps.counting is not None)
+    leader.node.resign()
+    ensemble.await_leader(other_than=leader.id)
+    assert leader._long_steps.counting is None

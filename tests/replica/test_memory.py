@@ -9,6 +9,7 @@ from coord.operations.slices import Slices
 from coord.replica.memory import (
     ARRIVAL_MS,
     BACKLOG_BYTES,
+    CONNECTION_BYTES,
     ROOM_BYTES,
     SHORT_BYTES_MAX,
     STEP_BYTES,
@@ -18,6 +19,7 @@ from coord.state.watches import BUDGET_BYTES
 from coord.wire import requests as r
 from coord.wire.opcodes import OpCode
 from tests.replica.served import Served, ServedClient, limited
+from tests.replica.test_outbox import long_reply
 
 MIB = 1 << 20
 
@@ -260,3 +262,26 @@ def test_a_long_request_has_its_time_anew_once_its_client_is_read_again(served, 
     served.clients.go_on()
     pass_time(served, silent_ms)
     assert clients[0].is_cut == is_cut
+
+
+@pytest.mark.parametrize("kind", ["connections", "watches", "held events"])
+@limited(memory_bytes_max=MIB)
+def test_what_grows_without_a_request_counts_too(served, client, kind):
+    if kind == "connections":
+        for _ in range(MIB // CONNECTION_BYTES):
+            served.client()
+    elif kind == "watches":  # as parked requests set them
+        served.watches.add(client.connection, bytes(MIB), 1)
+        served.pass_time(10)
+    else:
+        served.clients.back_pressure.sliced.begin(client.connection, long_reply())
+        client.connection.write(bytes(MIB))
+        served.clients.memory.grown(MIB)
+    assert "exceed the memory budget" in served.warnings[0]
+
+
+def test_a_long_request_has_not_stalled_while_its_bytes_wait_in_the_socket(served):
+    sending, silent, *_ = begun(served, FITTING + 1)
+    sending.unread = 1
+    pass_time(served, STEP_MS + 1)
+    assert (sending.is_cut, silent.is_cut) == (False, True)

@@ -389,3 +389,12 @@ def test_an_open_link_takes_a_refusal_but_no_second_hello(ensemble):
         follower.received(link, encode(hello(ensemble.leader, follower.id)))
     follower.received(link, encode(LinkRefusal("no", RefusalGround.OTHER)))
     assert follower.links.refusals == {ensemble.leader: "no"}
+
+
+def test_a_snapshot_brings_the_configuration_for_the_next_checkpoint(with_trees):
+    ensemble, behind = with_trees
+    ensemble.hosts[behind].wipe()
+    ensemble.start(behind)
+    replica = ensemble[behind].replica
+    ensemble.until(lambda: replica.applied.index > 0)
+    assert replica.configuration == ensemble[ensemble.leader].replica.configuration

@@ -6,6 +6,7 @@ import pytest
 
 from coord import jute
 from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, Slices
+from coord.replica.back_pressure import SLICED_BYTES_MAX
 from coord.replica.connections import OUTBOX_PAUSE_BYTES
 from coord.replica.outbox import SLICED_MAX, UNDER_WAY_MAX
 from coord.state.dict_store import DictStore
@@ -405,3 +406,28 @@ def test_a_client_that_is_cut_during_a_long_reply_leaves_nothing_held(served, cl
     finish(served)
     assert (len(client.connection.held), client.connection.held_bytes) == (0, 0)
     assert (client.xids(), store.open_listings) == ([], [])
+
+
+def test_no_list_is_begun_while_very_much_is_unsent(served, client, other, store):
+    other.connection.sent(SLICED_BYTES_MAX + 1)
+    served.clients.back_pressure.park(other.connection)
+    served.clients.go_on()
+    xid = children(client)
+    assert store.open_listings == []
+    other.connection.sent(0)
+    finish(served)
+    assert client.xids() == [xid]
+
+
+def test_a_long_list_of_ephemerals_holds_only_those_with_the_prefix(served, client):
+    for number in range(40):
+        client.create(f"/{number:0100000}", flags=EPHEMERAL)
+        served.commit()
+    client.create("/wanted", flags=EPHEMERAL)
+    served.commit()
+    client.take()
+    client.send(OpCode.GET_EPHEMERALS, r.GetEphemeralsRequest("/w"))
+    assert served.clients.back_pressure.sliced
+    finish(served)
+    ((_, _, body),) = client.replies()
+    assert jute.decode_all(r.GetEphemeralsReply, body).paths == ("/wanted",)

@@ -6,6 +6,7 @@ from coord.replica.driver import ClientLimits
 from coord.replica.local_sessions import OFF, UPGRADE
 from coord.replica.throttle import CHECKS_PER_TICK, AbandonedSessions, Throttle
 from tests.replica.served import Served, ServedClient, limited
+from tests.replica.test_clients import resume_elsewhere
 
 KNOWN = 7
 
@@ -101,3 +102,11 @@ def test_very_many_abandoned_sessions_are_all_checked_in_turn():
     for _ in range(2):
         first, second = abandoned.next_to_check(), abandoned.next_to_check()
         assert (len(first), len({*first, *second})) == (CHECKS_PER_TICK, count)
+
+
+@limited(abandoned_max=2)
+def test_a_session_that_is_resumed_at_another_replica_counts_no_longer(served, client):
+    served.clients.closed(client.connection)
+    served.commit([resume_elsewhere(client)])
+    served.pass_time(10)
+    assert served.attached().session.timeout_ms

@@ -413,3 +413,13 @@ def test_a_transfer_whose_link_is_lost_is_neither_resumed_nor_ended_by_another_s
     receiver.transfers.peer_lost(1)
     receiver.hear(3, attrs.evolve(OFFER, first=1), OFFER)
     assert (receiver.transfers.is_receiving, receiver.abandoned) == (False, 0)
+
+
+def test_an_offer_from_the_first_chunk_resumes_nothing_because_its_sender_may_have_restarted(
+    leader,
+):
+    receiver = Receiver(leader)
+    receiver.hear(1, OFFER)
+    receiver.transfers.peer_lost(1)
+    receiver.hear(1, attrs.evolve(OFFER, index=200), SnapshotChunk(1, 0, True, b""))
+    assert (receiver.abandoned, [each.index for each in receiver.trees]) == (1, [200])

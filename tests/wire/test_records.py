@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from coord import jute
 from coord.wire import records, requests
+from coord.wire.numbers import letters_of
 from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
 from coord.wire.requests import CreateSessionRequest, DeleteContainerRequest
 from tests.wire.recorded import RECORDED
@@ -104,3 +105,10 @@ def test_an_older_leader_names_no_algorithm_and_means_sha_1():
     reply = requests.AlterReply("", False, 1, told, told)
     assert reply.digest_algorithms == ("SHA-1",)
     assert attrs.evolve(reply, digest_algorithm=b"MD5,SM3").digest_algorithms == ("MD5", "SM3")
+
+
+@pytest.mark.parametrize(
+    ("bits", "letters"), [(0, ""), (1, "r"), (6, "cw"), (24, "da"), (31, "cdrwa")]
+)
+def test_permissions_are_written_as_zkcli_writes_them(bits, letters):
+    assert letters_of(bits) == letters
