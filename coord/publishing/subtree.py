@@ -33,7 +33,7 @@ async def read_subtree(zk: Client, root: str, *, has_chroot: bool = False) -> Li
             return
         try:
             found = await zk.get(path)
-            if found.stat.ephemeral_owner > 0:
+            if found.stat.ephemeral_owner:
                 left_alone[path] = EPHEMERAL
                 return
             names = await zk.get_children(path) if found.stat.num_children else []
