@@ -325,6 +325,19 @@ async def test_the_admin_site_resets_only_for_a_get_and_contains_a_failing_chore
     assert "ZeroDivisionError" in caplog.text
 
 
+@pytest.mark.parametrize("place", ["locks", "sessions"])
+async def test_the_console_asks_the_others_where_sessions_are_connected(built, monkeypatch, place):
+    async def ask_for_clients(neighbours):
+        neighbours.answers.unlisted = [9]
+
+    monkeypatch.setattr("coord.tasks.neighbours.Neighbours.ask_for_clients", ask_for_clients)
+    monkeypatch.setattr("coord.tasks.console_site.listen", lambda *_: [])
+    file = attrs.evolve(built.config, admin_address=Address("127.0.0.1", 1))
+    listeners = SimpleNamespace(client_context=None)
+    site = AdminSite(file, built._monitoring, built._poller, listeners, built)
+    assert b'"unlisted": [9]' in (await site._answer(AdminRequest(f"/console/{place}"))).body
+
+
 def test_the_metrics_address_has_only_metrics(built):
     ask = partial(only_metrics, built._monitoring.status)
     assert [ask(AdminRequest(path)).status for path in ("/metrics", "/commands")] == [200, 404]

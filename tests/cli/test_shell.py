@@ -16,7 +16,7 @@ from prompt_toolkit.history import InMemoryHistory
 from coord.cli.shell import prompt
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.output import Output
-from coord.cli.shell.running import run_script
+from coord.cli.shell.running import _run, run_script
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import UsageError, quoted, split
 from coord.cli.shell.table import COMMANDS
@@ -85,7 +85,8 @@ sync / | Sync is OK
 create /a one | /a
 get -w /a | one
 ls -w /a
-get -w /b | coord: get: NoNode: -w /b
+get -w /c | coord: get: NoNode: -w /c
+create /c | /c
 stat -w /b | coord: stat: NoNode: -w /b
 get -w /b | coord: get: NoNode: -w /b
 set /a x | event: NodeDataChanged /a
@@ -117,7 +118,9 @@ set --dry-run /a {"size":2} | - size: 1 | + size: 2
 set --dry-run --if-version 1 /a {} | coord: set: BadVersion: *
 set --if-version=1 /a {} | coord: set: BadVersion: *
 get /a | {"size":1}
-set /a {} --json --if-version 0
+set -b --json /a MTIz --if-version 0
+set --dry-run --if-version 0 /a {} | coord: set: BadVersion: *
+set /a {} --json --if-version 1
 set /a -- --json
 get /a | --json
 """,
@@ -129,7 +132,7 @@ get -x /a | 00000000  ff 00 68 65 6c 6c 6f                             ..hello
 set -b /a one! | coord: one! is not base64
 """,
     "permissions": """
-create /a x world:anyone:cdr,digest:ann:7RJfAeI=:w,x509:CN=a,O=b:r | /a
+create /a x world:anyone:cdrr,digest:ann:7RJfAeI=:w,x509:CN=a,O=b:r | /a
 getAcl /a | world:anyone:cdr | digest:ann:x:w | x509:CN=a,O=b:r
 create /b x anyone | coord: an ACL is written scheme:id:cdrwa,*
 whoami | Auth scheme: User | ip: 127.0.0.1
@@ -141,10 +144,14 @@ setquota -B 100 /q
 get /zookeeper/quota/q/zookeeper_limits | count=5,bytes=-1=;byteHardLimit=100;countHardLimit=-1
 listquota /q | Output quota for /q count=5,bytes=-1=;* | Output stat for /q count=2,bytes=0
 setquota -n 1 /q/a | coord: /q/a has a parent /q which has a quota
+create /q/a/b | /q/a/b
+setquota -n 1 /q/a/b | coord: /q/a/b has a parent /q which has a quota
 delquota -n /q
 listquota /q | Output quota for /q count=-1,bytes=-1=;byteHardLimit=100;countHardLimit=-1 | *
 delquota /q
 listquota /q | quota for /q does not exist.
+setquota -n 1 /q/a/b
+delquota /q/a/b
 ls /zookeeper/quota
 """,
     "wrong usage": """
@@ -442,7 +449,37 @@ async def test_nothing_is_done_of_a_file_in_an_unknown_encoding(shell, capfd):
     assert fault.startswith("coord: the script: line 2 is not in UTF-8: it has the byte 0xeb")
 
 
-async def test_a_version_may_be_a_word_and_the_stat_is_shown_on_request(shell, capfd):
+async def test_a_script_runs_from_where_its_file_stands_up_to_quit(shell, capfd):
+    script = io.BytesIO(b"create /a\ncreate /b\nquit\ncreate /c\n")
+    script.readline()
+    await run_script(shell, script)
+    assert await outcome(shell, capfd) == ["/b"]
+
+
+async def test_a_single_command_that_fails_does_not_wait_for_its_watch(shell):
+    with trio.fail_after(60):
+        assert await _run(HOSTS, shell.output, None, ("stat", "-w", "/none")) == 1
+
+
+async def test_a_persistent_watch_says_that_it_may_have_missed_events(shell, fake, capfd):
+    await outcome(shell, capfd, "addWatch /a")
+    for connection in [*fake.connections]:
+        connection.scope.cancel()
+    await trio.sleep(2)
+    assert await outcome(shell, capfd) == ["event: Resynced /a"]
+
+
+async def test_no_acl_is_set_after_a_refusal_among_acls_that_cannot_be_read(shell, fake, capfd):
+    await outcome(shell, capfd, "create -p /t/a", "create /t/b x world:anyone:r", "create /t/c")
+    for _ in range(4):
+        fake.refuse_next(OpCode.GET_ACL, NoAuth.code)
+    said = await outcome(shell, capfd, "setAcl -R /t world:anyone:r", "getAcl /t/c")
+    assert said == ["world:anyone:cdrwa", "coord: setAcl: NoAuth: -R /t world:anyone:r"]
+
+
+@pytest.mark.parametrize("has_bar", [False, True])
+async def test_a_version_may_be_a_word_and_the_stat_is_shown_on_request(shell, capfd, has_bar):
+    shell.output.bar.is_shown = has_bar
     said = await outcome(shell, capfd, "create -p /a/b", "ls -s /a", "stat /a")
     assert said[:2] == ["/a/b", "b"]
     assert said[2:13] == said[13:]

@@ -44,6 +44,7 @@ def status_of(call, *arguments):
         (403, {"origin": "http://127.0.0.1:8182"}),
         (403, {"origin": "https://ops.example.other.test"}),
         (403, {"origin": "null"}),
+        (403, {"host": "ops.example", "origin": "https://other.test"}),
         (403, {"host": "other.test:8181", "origin": "http://other.test:8181"}),
         (403, {"host": "[", "origin": ""}),
         (415, {"content_type": "text/plain; application/json"}),
@@ -70,8 +71,11 @@ def test_a_delete_is_bounded_and_notices_a_znode_that_was_created_again(monkeypa
     stage.create(child)
     assert revision_of_all(subtree(tree, b"/q")) != seen
     monkeypatch.setattr(editing, "DELETED_MAX", 2)
-    tops = (b"/q", b"/", b"/zookeeper/quota", b"/none")
+    tops = (b"/q", b"/", b"/zookeeper/quota", b"/zookeeper2")
     assert [status_of(subtree, tree, top) for top in tops] == [200, 400, 400, 404]
+    stage.create("/q/a/b")
+    assert status_of(subtree, tree, b"/q") == 413
+    stage.leave("/q/a/b")
     stage.create("/q/b")
     assert status_of(subtree, tree, b"/q") == 413
 

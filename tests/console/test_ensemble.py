@@ -139,3 +139,38 @@ def test_a_firewall_before_the_leader_alone_raises_no_false_alarm(three):
     own, other = three.followers
     shown = shown_at(three, own, {three.leader: SILENT, other: row(three, other)})
     assert (shown["leader"], shown["is_well"], shown["warnings"]) == (three.leader, True, [])
+
+
+def test_a_replica_is_compared_with_the_commit_index_of_the_time_when_it_was_asked(three):
+    asked_at, rows = three.node(three.leader).commit_index, {}
+    for each in three.followers:
+        three.client(three.leader)  # a write
+        rows[each] = row(three, each)
+    three.client(three.leader)
+    assert [each["lag"] for each in shown_at(three, three.leader, rows, asked_at)["members"]] == [
+        0
+    ] * 3
+
+
+def test_the_last_answer_of_a_former_member_is_ignored(three):
+    rows = {each: row(three, each) | {"address": "a:1"} for each in three.followers}
+    others = OtherReplicas(rows | {9: SILENT | {"address": "gone:1"}})
+    assert "gone" not in str(Visitor(console(three, three.leader, others)).told("ensemble"))
+
+
+def test_during_a_change_of_members_the_old_and_the_new_quorums_count():
+    def without_5(*electorates):
+        systems = [SimpleNamespace(system=parse("majority", each)) for each in electorates]
+        membership = SimpleNamespace(voters=(1, 2, 3, 4, 5), electorates=systems)
+        return without(5, membership, frozenset(membership.voters), 1)
+
+    old, new = (1, 2, 3, 4, 5), (1, 2, 5)
+    assert without_5(old, new) == without_5(new, old) == without_5(new) != without_5(old)
+
+
+def test_a_follower_that_is_down_does_not_count_as_lag(three):
+    client = three.client(three.leader)
+    three.stop(three.followers[0])
+    three.run(100)
+    past = ReplicaTimeline(three[three.leader].replica, ())
+    assert sampled(three, past, 6, lambda: client.set("/", b""))[0][4] == 0

@@ -175,6 +175,7 @@ def test_a_name_alone_makes_no_semaphore(stage):
         stage.create(parent)
     for parent in ("/q/door", "/q/locks"):
         stage.join(parent=parent)
+    stage.create(f"/q/leases/{WRITER}0000000000")
     stage.create(f"/q/party/{HEX}", flags=1)
     stage.create("/q/party/lock-" + "9" * 5000, flags=1)
     found = [(each["path"], each["what"]) for each in stage.visitor.told("locks")["queues"]]
@@ -267,6 +268,7 @@ def test_an_answer_stops_when_the_replica_distrusts_its_tree(stage):
     next(steps)
     stage.ensemble[1].replica.reload.is_needed = True
     assert ended(steps).status == 503
+    assert stage.visitor.get("znode", path="/q")[0] == 503
 
 
 def test_departures_behind_a_holder_do_not_pile_up(stage, monkeypatch):
@@ -297,3 +299,80 @@ def test_the_limit_of_a_semaphore_needs_its_acl(stage):
     assert (stage.queue()["what"], stage.queue()["limit"]) == ("semaphore", None)
     stage.visitor.authorization = b"digest bob:secret"
     assert stage.queue()["limit"] == 3
+
+
+def test_a_lock_at_the_root_is_found_and_dated_beside_what_looks_like_a_permit(stage):
+    stage.create(f"/{HEX}", flags=1)
+    first, _second = stage.join(parent=""), stage.join(parent="")
+    stage.wait(3)
+    stage.leave(first)
+    stage.wait(1)
+    assert (stage.queue()["path"], stage.ages()) == ("/", [(True, 1, 1)])
+
+
+def test_a_long_queue_is_counted_and_its_first_contenders_are_described(stage, monkeypatch):
+    monkeypatch.setattr("coord.console.locks.CONTENDERS_MAX", 1)
+    for name in (READER, READER, WRITER, WRITER):
+        stage.join(name)
+    queue = stage.queue()
+    assert (queue["holders"], queue["count"]) == (2, 4)
+    assert [each["number"] for each in queue["contenders"]] == [0, 2]
+
+
+def test_a_semaphore_with_too_many_permits_to_list_says_so(stage, monkeypatch):
+    monkeypatch.setattr(contenders, "first_names", partial(contenders.first_names, count=1))
+    stage.create("/q-__lock__")
+    for digit in "01":
+        stage.create(f"/q/{digit * 32}", flags=1)
+    assert (stage.queue()["what"], stage.queue()["is_complete"]) == ("semaphore", False)
+
+
+@pytest.mark.parametrize("is_same_session", [False, True])
+def test_a_lease_of_curator_is_held_unless_its_own_request_is_in_the_door(stage, is_same_session):
+    stage.create("/q/locks")
+    stage.create("/q/leases")
+    steps = [(f"{UUID}-lease-", "/q/leases"), (f"{UUID}-lock-", "/q/locks")]
+    for name, parent in steps if is_same_session else reversed(steps):
+        stage.join(name, parent)
+        if not is_same_session:
+            stage.client = stage.ensemble.client(1)
+    assert [holds for holds, *_age in stage.ages()] == [True, False]
+
+
+def test_the_queue_with_the_oldest_departure_is_forgotten_first(stage, monkeypatch):
+    monkeypatch.setattr(departures, "PARENTS_MAX", 2)
+    for parent in ("/q", "/r", "/s"):
+        stage.create(f"{parent}/other" if parent == "/q" else parent)
+        stage.join(parent=parent)
+    for parent in ("/q", "/r", "/q", "/s"):
+        stage.leave(stage.join(parent=parent))
+    stage.wait(1)
+    assert [*stage.visitor.console._dates._departures] == [b"/q", b"/s"]
+
+
+def test_a_release_that_was_dropped_while_the_queue_was_too_long_has_bounds(stage, monkeypatch):
+    first, _second = stage.join(), stage.join()
+    stage.wait(5)
+    with monkeypatch.context() as patch:
+        patch.setattr(departures, "DEPARTURES_MAX", 0)
+        patch.setattr(contenders, "first_names", lambda *_: ([], False))
+        stage.leave(first)
+        stage.wait(2)
+    assert stage.ages() == [(True, 2, 7)]
+
+
+def test_a_hold_is_aged_by_the_leaders_clock_and_never_below_zero():
+    ensemble = ServedEnsemble.led(3)
+    number = ensemble.followers[0]
+    ensemble.hosts[number].clock.wall_offset_ms -= 3_600_000
+    ensemble.client(number).create(f"/{WRITER}", flags=3)
+    visitor = Visitor(console(ensemble, number))
+
+    def age_ms():
+        return visitor.told("locks")["queues"][0]["contenders"][0]["age_ms"][0]
+
+    ensemble.run(2500)
+    assert age_ms() // 1000 == 2
+    ensemble.stop(*{1, 2, 3} - {number})
+    ensemble.until(lambda: not ensemble[number].replica.serves)
+    assert age_ms() == 0

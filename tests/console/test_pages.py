@@ -18,7 +18,7 @@ from coord.status.admin_pages import AdminRequest, Page
 from coord.status.status import Status
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest
+from coord.wire.requests import CreateRequest, DeleteRequest
 from tests.console.steps import ended
 from tests.replica.ensemble import ServedEnsemble
 
@@ -132,6 +132,15 @@ def test_a_znode_is_told_with_its_children(anybody):
     assert [child["name"] for child in rest["children"]] == ["secret"]
 
 
+def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybody, monkeypatch):
+    monkeypatch.setattr("coord.console.tree.DATA_SHOWN", 2)
+    monkeypatch.setattr("coord.console.tree.CHILDREN_SHOWN", 2)
+    first = anybody.told("znode", path="/a")
+    second = anybody.told("znode", path="/a", after="<script>", whole="")
+    assert (len(b64decode(first["data"])), first["has_more"]) == (2, True)
+    assert (len(b64decode(second["data"])), second["has_more"]) == (first["bytes"], False)
+
+
 def test_what_an_acl_protects_takes_the_password(anybody, bob):
     assert anybody.get("znode", path="/a/secret")[0] == 403
     assert b64decode(bob.told("znode", path="/a/secret")["data"]) == b"hidden"
@@ -149,7 +158,7 @@ def test_what_is_missing_bad_queries_and_what_is_not_below_the_console_are_refus
 
 
 def test_a_search_finds_names_in_any_case_and_goes_on_where_it_ended(anybody, monkeypatch):
-    assert anybody.told("search", path="/a", text="needle")["found"] == ["/a/deep/Needle"]
+    assert anybody.told("search", path="/a", text="nEEDLE")["found"] == ["/a/deep/Needle"]
     assert anybody.told("search", path="/locks", text="needle")["found"] == []
     monkeypatch.setattr("coord.console.search.LOOKED_AT_MAX", 1)
     found, after = [], ""
@@ -180,6 +189,9 @@ def test_where_clients_must_show_who_they_are_so_must_who_reads_here():
     assert Visitor(shown).get("znode", path="/")[0] == 401
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 200
     assert Visitor(shown).get("ensemble")[0] == 200
+    limits = ClientLimits(require_auth=frozenset({"sasl"}))
+    replica.settings = attrs.evolve(replica.settings, limits=limits)
+    assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 401
 
 
 def test_of_children_with_very_long_names_a_page_lists_some():
@@ -229,3 +241,21 @@ def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_h
     ensemble.run(100)
     bobs, _ = Visitor(console(ensemble, 1)).told("znode", path="/a")["acl"]
     assert bobs["who"] == f"digest:{BOBS[0].id.id if sees_hash else 'bob:x'}"
+
+
+def test_a_search_does_not_enter_what_is_closed_or_deleted_meanwhile(monkeypatch):
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(1)
+    for path in ("/t", "/t/a", "/t/a/x", "/t/b"):
+        client.create(path)
+    client.send(
+        OpCode.CREATE, CreateRequest("/t/closed", b"", (Acl(30, Id("world", "anyone")),), 0)
+    )
+    client.create("/t/closed/hidden")
+    ensemble.run(20)
+    monkeypatch.setattr("coord.console.search.ZNODES_AT_ONCE", 1)
+    steps = console(ensemble, 1).page(AdminRequest("/console/search", "path=/t"))
+    next(steps)
+    client.send(OpCode.DELETE, DeleteRequest("/t/b", -1))
+    ensemble.run(20)
+    assert json.loads(ended(steps).body)["found"] == ["/t/a", "/t/a/x", "/t/b", "/t/closed"]

@@ -1,7 +1,12 @@
 """The console's list of sessions, and the form of their ids."""
 
+from types import SimpleNamespace
+
 from coord.console.answers import in_hex
+from coord.console.sessions import sessions
 from coord.status.admin_pages import AdminRequest
+from coord.wire.opcodes import OpCode
+from tests.console.steps import ended
 from tests.console.test_pages import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
@@ -37,3 +42,22 @@ def test_a_long_list_comes_in_steps_and_ends_at_its_limit(monkeypatch):
         assert visitor.told(place)["is_cut_off"]
         assert len([*visitor.console.page(AdminRequest(f"/console/{place}", "", b""))]) == 2
     assert [each["count"] for each in visitor.told("sessions")["sessions"]] == [2, 2]
+
+
+def test_a_session_that_ends_while_it_is_listed_has_no_timeout(monkeypatch):
+    monkeypatch.setattr("coord.console.sessions.NAMES_AT_ONCE", 1)
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(1)
+    steps = console(ensemble, 1).page(AdminRequest("/console/sessions"))
+    next(steps)
+    client.send(OpCode.CLOSE_SESSION)
+    ensemble.run(20)
+    assert b'"timeout_ms": null' in ended(steps).body
+
+
+def test_the_slices_of_a_large_session_are_joined():
+    counts = ("session_count", "ephemeral_count", "watches", "watched_paths", "watchers")
+    status = SimpleNamespace(**dict.fromkeys(counts, 2))
+    status.ephemerals = lambda: ((7, [path]) for path in (b"/b", b"/a"))
+    told = ended(sessions(status, {}, lambda _session: None))
+    assert (told["sessions"][0]["ephemerals"], told["is_cut_off"]) == (["/a", "/b"], False)

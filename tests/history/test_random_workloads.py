@@ -117,10 +117,10 @@ def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, see
 def test_a_migration_moves_the_zxids_ahead(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     night = FollowedNight(tmp_path)
-    night.run("auth digest super:test")
+    night.run("auth digest super:test; create /p")
     stat = jute.encode(StatRecord(900, 950, 1, 2, 7, 0, 0, 0, 1, 0, 900))
-    night.replica.connection(1).ask(OpCode.PLACE, PlaceRequest("/new", b"p", OPEN, stat, 0, 0))
+    night.replica.connection(1).ask(OpCode.PLACE, PlaceRequest("/p/new", b"p", OPEN, stat, 0, 0))
     night.run("set /app a")
-    assert night.told("/new") == ["created 7 p"]
+    assert night.told("/p/new") == ["created 7 p"]
     assert night.changes("/app")[-1].zxid == 951
     night.close()

@@ -14,8 +14,9 @@ from coord.history.reading import FolderReader, NoSuchVersion, read_history
 from coord.history.scope import ReplayScope
 from coord.operations import batch
 from coord.operations.context import SILENCE
-from coord.operations.sessions import Internal, SweepRequest
-from coord.operations.slices import BUDGET
+from coord.operations.machine import StateMachine
+from coord.operations.sessions import CountedRequest, Internal, SweepRequest
+from coord.operations.slices import BUDGET, Budget
 from coord.storage.archive import ArchiveError
 from coord.storage.archive_files import ArchiveFiles
 from coord.storage.replay import WantedState
@@ -40,6 +41,7 @@ QUOTA = (
     "create /zookeeper/quota/app; create /zookeeper/quota/app/zookeeper_limits countHardLimit=2;"
     " create /zookeeper/quota/app/zookeeper_stats count=0,bytes=0"
 )
+BYTES_QUOTA = QUOTA.replace("countHardLimit=2", "byteHardLimit={}")
 CASES = {
     "a write that failed is no version": (
         "set /app a 7; set /app b 0; create /app c; setacl /app :3 7; setacl /app :1; set /app d;"
@@ -110,6 +112,24 @@ def test_it_tells_what_happened(night, script, path, told):
         (f"{QUOTA}; create /app/x", "create /app/c a", "/app/c", []),
         (QUOTA, "create /app/x; create /app/c a", "/app/c", []),
         (
+            f"{BYTES_QUOTA.format(5)}; create /app/x",
+            "set /app/x 1234; set /app ab",
+            "/app",
+            [FIRST],
+        ),
+        (
+            f"create /app/x ab; {BYTES_QUOTA.format(0)}",
+            "delete /app/x; set /app null",
+            "/app",
+            [FIRST, "set 1 "],
+        ),
+        (
+            "create /p; create /q",
+            "multi create /p/a + create /q/b; multi check /q/b 0 + set /app a",
+            "/app",
+            [FIRST, "set 1 a"],
+        ),
+        (
             "create /q; create /q/a; create /q/a/b",
             "delete /q/a/b; multi delete /q/a + delete /q + set /app a",
             "/app",
@@ -125,27 +145,48 @@ def test_what_the_backup_has_counts(night, before, script, path, told):
     assert night.told(path) == told
 
 
-def test_a_large_session_ends_in_slices(night):
+@pytest.mark.parametrize("is_in_backup", [False, True])
+def test_a_large_session_ends_in_slices(night, is_in_backup):
     server, names = night.replica.server, range(BUDGET.session + BUDGET.entry + 1)
     night.run("2: multi " + " + ".join(f"create:1 /app/{name}" for name in names) + "; 2: close")
-    for _ in range(2):
-        left = server.machine.store.children(b"/app")
-        server.internal(Internal.SWEEP, SweepRequest(2))
+    if is_in_backup:
+        night.back_up()
+        night.archive.keep(1)
+    server.internal(Internal.SWEEP, SweepRequest(2))
     night.add_log()
-    *_, last = night.changes(f"/app/{left[0].decode()}")
+    path = "/app/" + server.machine.store.children(b"/app")[0].decode()
+    assert read_history(night.folder, path).latest is not None
+    server.internal(Internal.SWEEP, SweepRequest(2))
+    night.add_log()
+    *_, last = night.changes(path)
     assert (last.action, last.zxid) == ("deleted: its session had ended", server.machine.zxid)
+    assert last.author.session == 2
 
 
-def test_another_ensemble_begins_behind_a_gap(night, tmp_path):
+def test_a_write_passes_a_hard_quota_whose_subtree_is_not_counted_yet(night, monkeypatch):
+    budget, server = Budget(1, 1, 1), night.replica.server
+    monkeypatch.setattr("coord.history.recorder.BUDGET", budget)
+    server.machine._machine = StateMachine(server.machine.store, budget=budget)
+    night.run(f"create /app/x 1234567; {BYTES_QUOTA.format(5)}; set /app ab")
+    for fields in filter(None, server.machine.counting()):
+        server.internal(Internal.COUNTED, CountedRequest(*fields))
+    night.run("set /app abc")
+    assert night.told("/app") == [FIRST, "set 1 ab"]
+
+
+@pytest.mark.parametrize("more", ["", "create /a; create /b;"])  # a lower zxid, and the same
+def test_another_ensemble_begins_behind_a_gap(night, tmp_path, more):
     night.run("set /app a; set /app b")
     night.archive.close()
     night.replica.storage.close()
     (tmp_path / "replica").rename(tmp_path / "old")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(survivors, "configuration", of_another_ensemble)
-        night.__init__(tmp_path, "wait 9; create /app new")
+        night.__init__(tmp_path, f"wait 9; {more} create /app new")
     assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "found in a backup 0 new"]
     assert "another ensemble" in read_history(night.folder, "/app").events[-2].reason
+    last = night.changes("/app")[2]
+    assert last in night.changes("/app", since=WantedState(last.zxid))
 
 
 def of_another_ensemble(settings, voters):
@@ -192,7 +233,7 @@ def test_it_names_who_wrote_and_no_hash(night, tmp_path):
     lines = [{"audit": told}, {"audit": told | {"session": "0x9", "address": "other"}}]
     log = tmp_path / "coord.log.gz"
     text = "".join(f"Jan 1 host coord: {json.dumps(each)}\n" for each in lines) + '{"audit": {"z'
-    log.write_bytes(gzip.compress(text.encode()))
+    log.write_bytes(gzip.compress(b"\xff\n" + text.encode())[:-8])  # still being rotated
     audited = with_audit(read_history(night.folder, "/app"), [log]).events
     assert [each.author for each in audited[-2:]] == [Author(1, ("x509:a",), "h:7"), by_bob.author]
 
@@ -212,6 +253,9 @@ def test_later_backups_are_passed_and_a_gap_is_told(night):
         Gap(None, TIME_MS, "the folder begins with this backup"),
         Gap(TIME_MS + 2000, TIME_MS + 4000, "the follower was away"),
     ]
+    within = WantedState(time_ms=TIME_MS + 2500)
+    assert read_history(night.folder, "/app", since=within, until=within).events == gaps[1:]
+    assert night.told("/zookeeper") == ["found in a backup 0 "], "it has not changed in the gap"
 
 
 def test_damage_is_a_gap_and_an_unfinished_write_is_none(night):
@@ -260,6 +304,13 @@ def test_a_version_of_several_lives_is_named_by_its_zxid(night):
     for number, why in ((1, "more than once"), (3, "no version 3")):
         with pytest.raises(NoSuchVersion, match=why):
             history.version(number)
+
+
+def test_a_version_is_the_znodes_own_and_may_precede_the_period(night):
+    night.run("wait 9; set /app a; create /app/child; set /app/child b")
+    since = WantedState(time_ms=TIME_MS + 9)
+    history = read_history(night.folder, "/app", is_recursive=True, since=since)
+    assert [history.version(number).data for number in (0, 1)] == [b"0", b"a"]
 
 
 def test_below_means_below_the_slash(night):

@@ -16,8 +16,16 @@ from coord.publishing.edits import (
     transactions_of,
 )
 from coord.publishing.fetching import carry_out, plan_fetch
-from coord.publishing.folder import file_name, folded, ignored, read_folder, uncommitted
+from coord.publishing.folder import (
+    file_name,
+    folded,
+    ignored,
+    read_folder,
+    uncommitted,
+    write_file,
+)
 from coord.publishing.subtree import read_subtree
+from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.numbers import OpCode
 from tests.client.conftest import fake
 from tests.ensemble.commands import committed, run
@@ -97,6 +105,7 @@ async def test_any_names_and_data_go_to_files_and_back(zk, tmp_path):
     names = [each.name for each in tmp_path.iterdir()]
     assert len({*map(folded, names)}) == len(ODD) + 1
     assert {"%2Egit", "%40Data", "a%3Ab", "%2541", "100%", "%6Eul", "x%2E"} < {*names}
+    assert not {"\u00e9", "e\u0301"} < {*names}, "they are one name to macOS"
     await apply(zk, tmp_path, "/copy/of/app")
     assert await data_below(zk, "/copy/of/app") == await data_below(zk, "/app")
     assert (await apply(zk, tmp_path)).edits == (await fetch(zk, tmp_path)).edits == []
@@ -135,6 +144,7 @@ async def test_nothing_is_deleted_unless_asked_and_never_what_is_ephemeral(zk, t
     write(tmp_path, {"live/worker": b""})
     with pytest.raises(PublishError, match="ephemeral"):
         await apply(zk, tmp_path)
+    assert (await fetch(zk, tmp_path, deletes=True)).edits == []
 
 
 async def test_the_root_is_without_zookeeper(zk, tmp_path):
@@ -156,12 +166,15 @@ async def test_an_acl_with_hidden_hashes_is_not_inherited(zk, tmp_path):
 async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
     await zk.add_auth("digest", "ann:secret")
     await zk.create("/app", acl=[Acl(Permission.ALL, Id("auth", ""))])
-    write(tmp_path, {"db/password": b"x"})
+    await zk.create("/app/all")
+    write(tmp_path, {"all/open": b"", "db/password": b"x"})
     await apply(zk, tmp_path)
     assert (await zk.get_acls("/app/db/password"))[0] == (await zk.get_acls("/app"))[0]
     async with fake.connect() as stranger:
         with pytest.raises(PublishError, match="not readable"):
             await fetch(stranger, tmp_path, "/", deletes=True)
+        with pytest.raises(PublishError, match="not readable"):
+            await planned(stranger, tmp_path)
 
 
 @pytest.mark.parametrize("meanwhile", ["set", "create again", "delete", "create"])
@@ -188,11 +201,11 @@ async def test_a_znode_made_anew_after_the_last_check_is_reported(fake, zk):
         await commit(zk, [edit])
 
 
-@pytest.mark.parametrize("after", [b"new", None])
-async def test_a_change_after_the_last_check_is_noticed(fake, zk, after):
+@pytest.mark.parametrize(("after", "theirs"), [(b"new", "/a"), (None, "/a"), (None, "/a/child")])
+async def test_a_change_after_the_last_check_is_noticed(fake, zk, after, theirs):
     await zk.create("/a", b"old")
     edit = ZnodeEdit("/a", await zk.get("/a"), after)
-    fake.before(OpCode.MULTI, lambda: fake.tree.put("/a", b"theirs"))
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(theirs, b"theirs"))
     with pytest.raises(ChangedMeanwhile):
         await commit(zk, [edit])
 
@@ -201,13 +214,21 @@ async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
     write(tmp_path, {name: bytes(400_000) for name in "abcde"})
     assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 2, 1]
     assert [*map(len, transactions_of([ZnodeEdit("/a", None, b"")] * 2001))] == [1000, 1000, 1]
+    text = "\u00e9" * 300_000
+    for edit in (
+        ZnodeEdit(text, None, b""),
+        ZnodeEdit("/a", None, b"", [Acl(1, Id("x509", text))]),
+    ):
+        assert len([*transactions_of([edit, edit])]) == 2
 
 
 @pytest.mark.parametrize(
     ("files", "why"),
     [
         ({"a.json": b'{"a": 1,}'}, "no JSON"),
+        ({"A.JSON": b"{"}, "no JSON"),
         ({"a": bytes(1 << 20)}, "1 MiB"),
+        ({"a" * 200: bytes(FRAME_BYTES_MAX - 200)}, "1 MiB"),
         ({"a%2Fb": b""}, "cannot be a znode"),
         ({"A": b"", "%41": b""}, "both stand for"),
     ],
@@ -241,16 +262,16 @@ async def test_a_link_is_read_and_never_written_through(zk, tmp_path):
     assert files_in(tmp_path) == {"a": b"2", "link": b"2"}
 
 
-@pytest.mark.parametrize("name", ["a", "b"])
+@pytest.mark.parametrize("name", ["a", "b", "c"])
 async def test_a_file_that_is_saved_meanwhile_stays(zk, tmp_path, name):
     await zk.put_many({"/app/a": b"1", "/app/b": b"2"})
-    write(tmp_path, {"a": b"0"})
+    write(tmp_path, {"a": b"0", "c": b"0"})
     live = await read_subtree(zk, "/app")
-    plan = plan_fetch(tmp_path, read_folder(tmp_path, "/app"), live, deletes=False)
+    plan = plan_fetch(tmp_path, read_folder(tmp_path, "/app"), live, deletes=True)
     write(tmp_path, {name: b"mine"})
     with pytest.raises(ChangedMeanwhile):
         carry_out(plan)
-    assert files_in(tmp_path) == {"a": b"0", name: b"mine"}
+    assert files_in(tmp_path) == {"a": b"0", "c": b"0", name: b"mine"}
 
 
 def test_git_tells_what_it_cannot_bring_back(tmp_path):
@@ -313,3 +334,44 @@ async def test_a_replica_that_lags_is_read_only_when_it_has_caught_up(autojump_c
             await set_behind_its_back(b"newer")
             with pytest.raises(ChangedMeanwhile):
                 await require_unchanged(reader, [ZnodeEdit("/app", seen, None)])
+
+
+async def test_a_fingerprint_does_not_approve_other_data(zk, tmp_path):
+    write(tmp_path, {"a": b"reviewed"})
+    reviewed = await planned(zk, tmp_path)
+    write(tmp_path, {"a": b"edited since"})
+    assert (await planned(zk, tmp_path)).fingerprint != reviewed.fingerprint
+
+
+async def test_a_fetch_empties_a_data_file_and_avoids_a_name_that_differs_in_case(zk, tmp_path):
+    await zk.put("/app/db", b"1")
+    write(tmp_path, {"@data": b"old", "DB": b"2"})
+    await fetch(zk, tmp_path)
+    assert files_in(tmp_path) == {"@data": b"", "DB": b"2", "%64b": b"1"}
+
+
+def test_a_failed_write_leaves_no_file_behind(tmp_path):
+    (tmp_path / "a").mkdir()
+    with pytest.raises(OSError, match="coord-"):
+        write_file(tmp_path / "a", b"secret")
+    assert os.listdir(tmp_path) == ["a"]
+
+
+async def test_a_subtree_has_its_containers_and_not_what_is_deleted_meanwhile(fake, zk):
+    await zk.put("/app/gone", b"")
+    await zk.create("/app/container", container=True)
+    await zk.create("/app/ttl", ttl=60)
+    fake.before(OpCode.GET_DATA, lambda: None)
+    fake.before(OpCode.GET_DATA, lambda: fake.tree.delete("/app/gone"))
+    assert [*await data_below(zk, "/app")] == ["", "/container", "/ttl"]
+
+
+async def test_a_session_with_a_negative_id_owns_ephemeral_znodes_too(zk, monkeypatch):
+    """ZooKeeper's servers 128 to 255 give out such ids."""
+
+    async def get(_zk, _path):
+        return found._replace(stat=found.stat._replace(ephemeral_owner=-(1 << 62)))
+
+    found = await zk.get(await zk.create("/worker", ephemeral=True))
+    monkeypatch.setattr(type(zk), "get", get)
+    assert (await read_subtree(zk, "/worker")).left_alone == {"/worker": "ephemeral"}

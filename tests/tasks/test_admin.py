@@ -3,6 +3,7 @@
 import contextlib
 import socket
 from email.utils import parsedate_to_datetime
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -13,8 +14,10 @@ from coord.status.admin_pages import AdminRequest, Page
 from coord.tasks.admin import (
     BODY_BYTES_MAX,
     CONNECTIONS_MAX,
+    DISCARDED_BYTES_MAX,
     HEAD_BYTES_MAX,
     REQUEST_S,
+    RESPONSE_S,
     Admin,
     in_turns,
 )
@@ -100,7 +103,9 @@ async def test_options_leaves_the_connection_open_for_the_next_request(address):
     ],
 )
 async def test_what_is_no_request_for_a_page_is_refused_and_closed(address, request_bytes, status):
-    assert (await ask(address, request_bytes)).startswith(b"HTTP/1.1 " + status)
+    response = await ask(address, request_bytes)
+    assert response.startswith(b"HTTP/1.1 " + status)
+    assert b"\r\nConnection: close\r\n" in response
 
 
 @pytest.mark.parametrize("sent", [b"", GET[:10]])
@@ -201,3 +206,45 @@ async def test_other_tasks_run_between_the_steps_of_a_page():
 
 async def test_only_options_is_answered_for_the_whole_server(address):
     assert (await ask(address, b"GET * HTTP/1.0\r\n\r\n")).endswith(b"this is /x")
+
+
+def talking_to(admin, nursery):
+    """Return a client's end of a connection in memory."""
+    client, served = memory_stream_pair()
+    served.socket = SimpleNamespace(getpeername=lambda: ("10.0.0.9", 1))
+    nursery.start_soon(admin._converse, served)
+    return client
+
+
+@pytest.mark.parametrize("method", [b"OPTIONS", b"GET"])
+async def test_a_probe_gets_the_status_of_its_page_and_a_get_has_no_body(nursery, method):
+    def sick(request):
+        seen.append((request.is_probe, request.body))
+        return Page(503, "text/plain", b"")
+
+    seen = []
+    client = talking_to(Admin([], sick, takes_posts=True), nursery)
+    await client.send_all(method + b" /x HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
+    assert (await client.receive_some()).startswith(b"HTTP/1.1 503 ")
+    assert seen == [(method == b"OPTIONS", None)]
+
+
+@pytest.mark.parametrize(("seconds", "size"), [(RESPONSE_S + 1, 0), (0, DISCARDED_BYTES_MAX)])
+async def test_a_refused_client_is_heard_out_within_limits(nursery, mock_clock, seconds, size):
+    admin = Admin([], answer)
+    client = talking_to(admin, nursery)
+    await client.send_all(b"nonsense\r\n\r\n")
+    await wait_all_tasks_blocked()
+    assert admin._open
+    await client.send_all(bytes(size))
+    mock_clock.jump(seconds)
+    await wait_all_tasks_blocked()
+    assert not admin._open
+
+
+async def test_a_page_that_is_given_up_releases_what_it_holds():
+    steps = in_steps()
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await in_turns(steps)
+    assert [*steps] == []

@@ -1,5 +1,6 @@
 """What an editor's posts do to a replica in memory, and how they are refused."""
 
+import io
 import json
 import math
 import socket
@@ -20,7 +21,7 @@ from coord.console.tree import revision_of
 from coord.state import record as znode
 from coord.state.permissions import AclList, digest_id
 from coord.status.admin_pages import JSON, AdminRequest
-from coord.tasks import console_edits
+from coord.tasks import console_edits, console_job
 from coord.tasks.client_connections import ClientSocket
 from coord.tasks.console_edits import ConsoleEdits, ConsoleSession, PostedEdit
 from coord.tasks.console_job import history
@@ -51,9 +52,19 @@ def test_a_malformed_post_is_refused(fields):
     assert refused.value.status == 400
 
 
+def test_a_post_that_is_nested_too_deeply_is_refused():
+    with pytest.raises(NotShownError, match="write the body as"):
+        PostedEdit.of(b"[" * 1_000_000)
+
+
 def test_the_case_of_a_listed_host_name_does_not_matter(tmp_path):
     mixed, lower = (config(tmp_path, console_hosts=[name]) for name in ("Ops.Test", "ops.test"))
     assert editing_rules(mixed) == editing_rules(lower)
+
+
+def test_the_names_in_a_replicas_own_addresses_need_not_be_listed(tmp_path):
+    hosts = editing_rules(config(tmp_path, admin_address="Admin.test:8181")).hosts
+    assert hosts == {"admin.test", "host1", socket.gethostname().lower()}
 
 
 BOB = Id("digest", digest_id(b"bob:secret"))
@@ -241,6 +252,15 @@ async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
     assert jobs.all == [{"sides": [None, ""]}, {"sides": ["b2xk", "bmV3"]}]
 
 
+@pytest.mark.parametrize("action", ["preview-save", "preview-delete"])
+async def test_a_preview_shows_nothing_that_the_editor_may_not_read(editor, jobs, action):
+    editor.create("/a")
+    seen = editor.create("/a/b", acl=(Acl(30, BOB),))
+    path = "/a/b" if action == "preview-save" else "/a"
+    refusal = await editor.refusal(action, path, b"", seen=seen)
+    assert (refusal, jobs.all) == ("403 sign in as a user who may read /a/b", [])
+
+
 async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
     editor.create("/a")
     editor.create("/secret", acl=(Acl(31, Id("digest", digest_id(b"eve:other"))),))
@@ -332,3 +352,41 @@ async def test_the_revision_is_checked_after_the_replica_has_caught_up(editor, m
     just_before(monkeypatch, OpCode.SYNC, create_again)
     assert (await editor.refusal(action, data=b"", seen=seen)).startswith("409 somebody")
     assert znode.data_of(editor.record("/a")) == b"theirs"
+
+
+@pytest.mark.parametrize("breaks", [False, True])
+async def test_a_write_counts_although_its_session_cannot_be_closed(editor, monkeypatch, breaks):
+    async def fail(_session, _frame):
+        if breaks:
+            raise trio.BrokenResourceError
+        await trio.sleep_forever()
+
+    lose_connection = partial(monkeypatch.setattr, ConsoleSession, "_exchange", fail)
+    just_before(monkeypatch, OpCode.CLOSE_SESSION, lose_connection)
+    assert (await editor.post("save", data=b"", seen=editor.create("/a")))[0] == 200
+
+
+def test_an_old_version_is_given_out_by_the_last_acl_and_with_it(tmp_path, monkeypatch):
+    def first_of(path):
+        zxid = night.changes(path)[0].zxid
+        return history(str(night.folder), path, [["world", "anyone"]], zxid)
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("create /a old; set /a new; setacl /a :1; delete /a; create:1 /e")
+        night.run("create /closed; set /closed new; setacl /closed :2; delete /closed")
+        acl = b64encode(jute.encode(AclList(READABLE))).decode()
+        assert first_of("/a") == {"data": "b2xk", "acl": acl, "was_ephemeral": False}
+        assert (first_of("/e")["was_ephemeral"], first_of("/closed")["status"]) == (True, 403)
+
+
+def test_a_job_answers_for_an_empty_znode_and_an_empty_folder(tmp_path, monkeypatch, capsys):
+    def done(**job):
+        monkeypatch.setattr("sys.stdin", io.StringIO(json.dumps(job)))
+        console_job.main()
+        return json.loads(capsys.readouterr().out)
+
+    monkeypatch.setattr(console_job, "NICENESS", 0)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert done(sides=["", "AA=="])["difference"][0].startswith("- (0 bytes")
+    assert done(folder=str(tmp_path), path="/a", identities=[], zxid=None)["status"] == 503
