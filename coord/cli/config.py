@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,7 +14,7 @@ from coord.cli.reviewing import confirm, error_text, in_session, review_options,
 from coord.cli.servers import client_config, hosts_option
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.syntax import UsageError
-from coord.client import Acl, Client, ClientConfig, ConnectionLoss
+from coord.client import Acl, Client, ClientConfig, ConnectionLoss, NoAuth, NoNode
 from coord.client.config import refuse_odd_path
 from coord.difference import difference, first_few, visible
 from coord.publishing.applying import (
@@ -63,14 +64,14 @@ _comparison = combined(
 
 @config.command()
 @_comparison
-def diff(folder: Path, path: str, hosts: str, *, delete: bool, no_check: bool) -> None:
+def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
     """Show what `coord config apply` would change at and below PATH.
 
     Exit status: 0 no difference; 1 a difference; 2 FOLDER or the znodes cannot be used; 69 no
     server answers.
     """
     with explained(ENDS):
-        plan = _shown_plan(folder, path, hosts, WRONG, deletes=delete, checks_json=not no_check)
+        plan = _shown_plan(folder, path, hosts, WRONG, None, **flags)
     sys.exit(DIFFERS if plan.edits else 0)
 
 
@@ -89,9 +90,7 @@ def apply(
     """
     with explained(ENDS):
         named: Sequence[Acl] | None = parse_acl(acl) if acl else None
-        plan = _shown_plan(
-            folder, path, hosts, REFUSED, deletes=flags["delete"], checks_json=not flags["no_check"]
-        )
+        plan = _shown_plan(folder, path, hosts, REFUSED, named, **flags)
     if not plan.edits or flags["dry_run"]:
         return
     if approved not in (None, plan.fingerprint):
@@ -142,25 +141,29 @@ async def _read(zk: Client, path: str, settings: ClientConfig) -> LiveSubtree:
 
 
 def _shown_plan(
-    folder: Path, path: str, hosts: str, refused: int, *, deletes: bool, checks_json: bool
+    folder: Path, path: str, hosts: str, refused: int, acl: Sequence[Acl] | None, **flags: bool
 ) -> ApplyPlan:
     refuse_odd_path(path)
     settings, local = client_config(hosts), read_folder(folder, path)
 
-    async def compare(zk: Client) -> tuple[ApplyPlan, LiveSubtree]:
+    async def compare(zk: Client) -> tuple[ApplyPlan, LiveSubtree, int]:
         live = await _read(zk, path, settings)
-        plan = plan_apply(local, live, deletes=deletes)
-        return (plan if live.znodes else await with_parents(zk, plan, path)), live
+        plan = plan_apply(local, live, deletes=flags["delete"])
+        plan = sent = plan if live.znodes else await with_parents(zk, plan, path)
+        # ACLs take room too. If one cannot be read, only the write fails, and says why.
+        with suppress(PublishError, NoAuth, NoNode):
+            sent = await with_acls(zk, plan, acl)
+        return plan, live, len(_transactions(sent.edits, settings))
 
-    plan, live = in_session(hosts, settings, compare, refused)
-    require_publishable(plan, local, checks_json=checks_json)
+    plan, live, count = in_session(hosts, settings, compare, refused)
+    require_publishable(plan, local, checks_json=not flags["no_check"])
     _show([(e.path, e.before, e.after) for e in plan.edits], plan.kept, live.left_alone)
     files = [local[edit.path].file for edit in plan.edits if edit.path in local]
     if strays := ignored(folder, files):
         show(f"to be written, although git ignores it: {first_few([*map(str, strays)])}")
     if plan.edits:
         print(f"plan {plan.fingerprint}")
-    if (count := len(_transactions(plan.edits, settings))) > 1:
+    if count > 1:
         print(f"this takes {count} transactions: clients may see the states between them")
     return plan
 

@@ -5,6 +5,7 @@ import trio
 
 from coord.cli import config as module
 from coord.cli.config import config
+from coord.cli.shell.nodes import parse_acl
 from coord.client import ConnectionLoss, NoAuth
 from coord.publishing.edits import ChangedMeanwhile, PublishError
 from tests.cli.in_memory import KitCommands
@@ -177,3 +178,20 @@ def test_a_transaction_leaves_room_for_the_chroot_in_each_path(kit, tmp_path, mo
         status, lines = kit.run(config, f"apply app /app --yes --hosts a:1{chroot}")
         assert (status, sizes) == (0, expected)
         assert any("takes 2 transactions" in line for line in lines) == bool(chroot)
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_the_announced_transactions_count_the_acls_of_new_znodes(kit, tmp_path, is_named):
+    long_acl = ",".join(["world:anyone:cdrwa", *(f"ip:10.0.1.{n}:r" for n in range(100))])
+
+    async def protect(zk):
+        await prepare(zk)
+        await zk.set_acls("/app", parse_acl(long_acl))
+
+    kit.preparations = [prepare if is_named else protect]
+    for name in ("new", "port"):
+        (tmp_path / "app" / name).write_bytes(bytes(523_500))
+    for words in [f"apply --yes --acl {long_acl}"] if is_named else ["diff", "apply --yes"]:
+        lines = kit.run(config, f"{words} app /app")[1]
+        assert any("takes 2 transactions" in line for line in lines), words
+    assert len(kit.found["new"]) == 523_500
