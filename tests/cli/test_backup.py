@@ -3,17 +3,20 @@
 import io
 import json
 import os
+from contextlib import redirect_stdout, suppress
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
+import trio
 from click.testing import CliRunner
 
 from coord.cli import backup_file
 from coord.cli.backup import backup
 from coord.cli.backup_file import opened
 from coord.cli.restore import restore
-from coord.wire.errors import BadArguments
-from tests.storage.test_archive_damage import kept
+from coord.storage.rehearsal import note_rehearsal
+from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
+from tests.storage.test_archive_damage import flip, kept
 
 __all__ = ["kept"]
 
@@ -98,3 +101,60 @@ async def test_a_download_is_tried_again_only_into_a_file(monkeypatch, is_seekab
     with pytest.raises(BadArguments):
         await backup_file.copy(None, target, print)
     assert len(tried) == attempts
+
+
+def test_a_failed_backup_leaves_the_one_before(tmp_path):
+    (path := tmp_path / "backup").write_bytes(b"yesterday")
+    with suppress(BadArguments), opened(str(path)) as file:
+        file.write(b"half")
+        raise BadArguments
+    assert path.read_bytes() == b"yesterday"
+
+
+def test_a_backup_to_standard_output_is_flushed_before_it_counts_as_written():
+    with io.TextIOWrapper(io.BufferedWriter(pipe := io.BytesIO())) as out, redirect_stdout(out):
+        with opened("-") as file:
+            file.write(b"all")
+        assert pipe.getvalue() == b"all"
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "words"),
+    [
+        (trio.TooSlowError, 69, "no server of zk://a:1 answers"),
+        (OperationTimeout, 69, "has no state to send"),
+        (NoAuth, 1, "take it as the super user"),
+    ],
+)
+def test_a_failed_download_says_why(tmp_path, monkeypatch, error, status, words):
+    def fail(_config, _work):
+        raise error
+
+    monkeypatch.setattr("coord.cli.backup.run_connected", fail)
+    hosts = "zk://a:1?auth=digest:ann:secret"
+    done = CliRunner().invoke(backup, [str(tmp_path / "new"), "--hosts", hosts])
+    assert (done.exit_code, words in done.stderr) == (status, True), done.stderr
+
+
+def test_a_rehearsal_needs_room_to_restore_but_none_in_the_folder(kept, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(13, "denied")
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr("coord.cli.backup.note_rehearsal", refuse)
+    done = kept.check("--rehearse", "--json")
+    assert (done.exit_code, len(json.loads(done.stdout))) == (0, 1)
+    assert "the rehearsal is not recorded" in done.stderr
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "not mounted"))
+    assert CliRunner().invoke(backup, ["check", "--rehearse", str(kept.backups[0])]).exit_code == 1
+
+
+def test_a_check_gives_the_time_of_the_last_rehearsal(kept):
+    note_rehearsal(kept.folder, 1_700_000_000)
+    assert "last rehearsed 2023-11-1" in kept.check().stdout
+
+
+def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
+    flip(kept.backups[0], kept.backups[0].stat().st_size - 50)
+    [period] = json.loads(kept.check("--json").stdout)
+    assert period["since"]["number"] == int(kept.backups[1].stem)

@@ -15,7 +15,7 @@ from coord.cli import dev, groups, guardian, hangups, jobs
 from coord.cli.dev import _EndedError, _Ensemble
 from coord.cli.groups import GroupChild
 from coord.cli.hangups import _reopen
-from coord.cli.hold import Holding
+from coord.cli.hold import GuardianProcess, Holding
 from coord.cli.jobs import JobChild
 from coord.cli.running import refuse_missing
 from coord.cli.watch import Watching
@@ -162,7 +162,7 @@ async def test_lock_kills_what_is_left_after_the_grace_period_or_at_the_deadline
     guard = SimpleNamespace(grace_s=2, tell=lambda line: told.append(line) or True)
     await holding._end(child, guard)
     assert (trio.current_time(), child.signals) == (killed_s, [signal.SIGKILL])
-    assert [float(line.removeprefix("end ")) for line in told] == [min(2, deadline_s)]
+    assert [(word, float(at)) for word, at in map(str.split, told)] == [("end", min(2, deadline_s))]
 
 
 @pytest.mark.parametrize("chroot", ["", "/app"])
@@ -314,3 +314,49 @@ def test_dev_takes_a_port_whose_last_connection_still_lingers():
     ):
         listener.accept()[0].close()  # the side that closes first lingers
     assert dev._free_addresses(place, 0, 1) == [place]
+
+
+def test_only_a_guardian_that_is_dismissed_reports_no_loss():
+    with GuardianProcess() as guard:
+        assert os.getsid(guard._process.pid) == guard._process.pid, "Ctrl-C must not reach it"
+        assert guard.finish() is None
+    with GuardianProcess() as guard:
+        guard._process.kill()
+        guard._process.wait()
+        assert (guard.tell(77), guard.finish()) == (False, "its guardian ended")
+
+
+@pytest.fixture
+def grouped(monkeypatch):
+    """A child without a process. `sent` lists the signals for its group, which is root's."""
+
+    def popen(_command, env, **_options):
+        process = SimpleNamespace(pid=1 << 30, returncode=None, env=env)
+        process.poll = lambda: process.returncode
+        return process
+
+    def killpg(_group, number):
+        child.sent.append(number)
+        raise PermissionError
+
+    monkeypatch.setenv("COORD_LOCK_TOKEN", "of an outer lock")
+    monkeypatch.setattr(subprocess, "Popen", popen)
+    monkeypatch.setattr(os, "killpg", killpg)
+    child = GroupChild(["sudo"], {"COORD_LOCK_TOKEN": "5"}, subprocess.DEVNULL)
+    child.sent = []
+    return child
+
+
+def test_the_variables_of_an_inner_lock_replace_those_of_an_outer_one(grouped):
+    assert grouped._process.env["COORD_LOCK_TOKEN"] == "5"
+
+
+async def test_a_group_is_resumed_with_its_parent_and_may_outlive_the_child(grouped, monkeypatch):
+    send, arriving = trio.open_memory_channel(2)
+    for number in (signal.SIGCONT, signal.SIGCHLD):
+        send.send_nowait(number)
+    states = [(0, 0), (grouped.group, 3 << 8)]  # it exits between two looks
+    monkeypatch.setattr(os, "waitpid", lambda *_: states.pop(0))
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
+    assert (await grouped.wait(), grouped.sent) == (3, [signal.SIGCONT])
+    assert grouped.has_left_some

@@ -140,6 +140,7 @@ def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
     ("error", "note"),
     [
         (NoAuth, "the first 1 of 2 changes were written"),
+        (ChangedMeanwhile, "the first 1 of 2 changes were written"),
         (ConnectionLoss, "`coord config diff` shows what is left to write"),
     ],
 )
@@ -149,7 +150,7 @@ def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
             raise error
 
     monkeypatch.setattr(module, "commit", commit)
-    assert kit.run(config, "apply app /app --yes")[1][-1].endswith(f"; {note}")
+    assert kit.run(config, "apply app /app --yes")[1][-1].endswith(note)
 
 
 @pytest.mark.parametrize(("option", "status", "port"), [("", 1, b"2"), ("--force", 0, b"1")])
@@ -195,3 +196,17 @@ def test_the_announced_transactions_count_the_acls_of_new_znodes(kit, tmp_path, 
         lines = kit.run(config, f"{words} app /app")[1]
         assert any("takes 2 transactions" in line for line in lines), words
     assert len(kit.found["new"]) == 523_500
+
+
+def test_the_plan_names_what_git_ignores_and_shows_no_control_character(kit, monkeypatch):
+    monkeypatch.setattr(module, "ignored", lambda _folder, files: [f"{files[0]}\x1b"])
+    assert (
+        r"to be written, although git ignores it: app/new\x1b"
+        in kit.run(config, "diff app /app")[1]
+    )
+
+
+@pytest.mark.parametrize(("chroot", "has_chroot"), [("", False), ("/c", True)])
+def test_only_without_a_chroot_is_zookeeper_left_alone(kit, chroot, has_chroot):
+    lines = kit.run(config, f"diff app / --hosts a:1{chroot}")[1]
+    assert any(line.startswith("left alone") for line in lines) != has_chroot

@@ -1,18 +1,27 @@
 """`coord restore` and `coord rescue`: what they ask of the other replicas, and what they print."""
 
 from contextlib import closing
+from datetime import datetime, timedelta
+from types import SimpleNamespace
 
+import attrs
 import pytest
 from click.testing import CliRunner
 
-from coord.cli.rescue import rescue
-from coord.cli.restore import restore
+from coord.cli.backup import backup
+from coord.cli.rescue import _objections, rescue
+from coord.cli.restore import refuse_beside, restore
 from coord.consensus.configuration import Configuration, shown_number
 from coord.state.genesis import settings_of
 from coord.state.passwords import digest_id
 from coord.state.tree import DataTree
+from coord.storage.founding import Rescue
 from coord.storage.storage import Storage
+from tests.operations.server import SETTINGS
+from tests.storage.samples import spoil
+from tests.storage.survivors import StoredReplica
 from tests.storage.test_archive_damage import kept
+from tests.storage.test_backups import config
 from tests.storage.test_rescue import survivor
 
 __all__ = ["kept", "survivor"]
@@ -62,7 +71,9 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     digest = digest_id(b"super:new")
     keys = f'super_digest = "{digest}"\nttl = true\ndigest_algorithm = "SHA3-256,SHA-1"\n'
     kept.config.write_text(keys + kept.config.read_text())
-    done = run(restore, "-", kept.config, typed=kept.backups[0].read_bytes())
+    old = kept.data.with_name("old")
+    StoredReplica(old, attrs.evolve(SETTINGS, ttl_nodes=False)).storage.close()
+    done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
     restored, start = done.output.splitlines()
     assert restored.startswith(f"restored into {kept.data}: zxid 0x")
     assert start == f"start replica 1 now: coord serve {kept.config}"
@@ -92,6 +103,9 @@ def test_only_a_time_after_the_last_write_is_warned_of(kept):
     for options in ((), ("--at", kept.time), ("--zxid", hex(kept.zxid)), ("--at", late)):
         value, said = kept.restore(*options)
         assert (value, "later writes are not restored" in said) == (9, late in options)
+    between = datetime.fromisoformat(kept.time) - timedelta(seconds=0.5)
+    value, said = kept.restore("--at", between.isoformat())
+    assert (value, "later writes are not restored" in said) == (8, False)
 
 
 @pytest.mark.parametrize(("is_backup", "status"), [(True, 1), (False, 2)])
@@ -126,3 +140,50 @@ def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, ty
     assert (ensemble_of(survivor) == before) == bool(status)
     assert ("the old data are kept in " in done.output) == (status == 0)
     assert len(asked) == (1 if told and status else 2)
+
+
+def test_a_rescue_asks_with_tls_and_weighs_only_what_the_others_have_stored(survivor, monkeypatch):
+    def said_by(_address, tls):
+        return told if tls == "context" else {}
+
+    with closing(Rescue(survivor)) as found:
+        own = found.survivor
+    told = {"coord_ensemble": ensemble_of(survivor), "coord_epoch": str(own.epoch + 1)}
+    told |= {"coord_adopted_epoch": str(own.epoch), "coord_commit_index": "1"}
+    monkeypatch.setattr("coord.cli.rescue.tls_of_environment", lambda: "context")
+    monkeypatch.setattr("coord.cli.rescue.said_by", said_by)
+    for more, status in ((1, 1), (0, 0)):
+        told["coord_durable_index"] = str(own.last_index + more)
+        assert run(rescue, survivor, "--yes").exit_code == status
+
+
+def test_a_rescue_does_not_ask_a_member_without_a_client_address(survivor, monkeypatch):
+    asked = others_say(monkeypatch, rescue, None)
+    with closing(Rescue(survivor)) as found:
+        first, second, third = found.survivor.configuration.members
+    members = first, attrs.evolve(second, client_address=""), third
+    own = SimpleNamespace(replica=1, configuration=SimpleNamespace(members=members))
+    assert ([*_objections(own)], asked) == ([], [third.client_address])
+
+
+def test_a_rescue_names_a_damaged_entry_and_the_uncommitted_one_before_it(survivor, monkeypatch):
+    others_say(monkeypatch, rescue, None)
+    with closing(Storage.open(survivor, 1)) as storage:
+        last = storage.log.last_index
+    spoil(survivor, last)
+    done = run(rescue, survivor, "--yes")
+    assert (done.exit_code, f"lost: entry {last}, which is damaged" in done.output) == (0, True)
+    assert f"acknowledged: entries {last - 1} to {last - 1}" in done.output
+
+
+@pytest.mark.parametrize(("ca", "wanted"), [("ca.pem", "own"), (None, "environment")])
+def test_a_restore_asks_all_others_with_tls(tmp_path, monkeypatch, ca, wanted):
+    def said_by(address, tls):
+        return {"coord_serving": "1"} if (address.host, tls) == ("host3", wanted) else None
+
+    files = SimpleNamespace(ca=ca, context=lambda: "own")
+    monkeypatch.setattr("coord.cli.restore.tls_of_file", lambda _config: files)
+    monkeypatch.setattr("coord.cli.restore.tls_of_environment", lambda: "environment")
+    monkeypatch.setattr("coord.cli.restore.said_by", said_by)
+    with pytest.raises(SystemExit, match="1"):
+        refuse_beside(config(tmp_path))

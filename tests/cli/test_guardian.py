@@ -1,10 +1,11 @@
 """The guardian's rules, one by one, without processes and without a clock."""
 
 import signal
+from types import SimpleNamespace
 
 import pytest
 
-from coord.cli.guardian import Guardian
+from coord.cli.guardian import Guardian, clock
 
 
 @pytest.fixture
@@ -49,3 +50,42 @@ def test_a_group_that_the_holder_wants_ended_is_no_loss(guardian, sent):
 def test_before_it_knows_a_group_it_sends_nothing(sent):
     Guardian(1.0, lambda *signal: sent.append(signal)).kill()
     assert sent == []
+
+
+TERM, CONT, KILL = signal.SIGTERM, signal.SIGCONT, signal.SIGKILL
+
+
+@pytest.mark.parametrize(
+    ("inputs", "signals", "status"),
+    [
+        ({0: b"15\n"}, [(10, TERM), (10, CONT), (14, KILL)], 1),
+        ({0: b"14.5\n"}, [(9.5, TERM), (9.5, CONT), (13.5, KILL)], 1),
+        ({0: b"99\n", 1: b"15\n", 11: b"13\n"}, [(10, TERM), (10, CONT), (12, KILL)], 1),
+        ({0: b"15\n", 11: b""}, [(10, TERM), (10, CONT), (11, KILL)], 1),
+        ({0: b"end 15\n", 11: b"15\n"}, [(10, TERM), (10, CONT), (14, KILL)], 0),
+        ({0: b"15\n", 9: b"done\n"}, [], 0),
+    ],
+)
+def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, status):
+    """The grace period is 5 s. The group belongs to another user, as under sudo."""
+
+    def take(seconds):
+        assert 0 < seconds <= 1, "a machine that wakes from sleep must be noticed"
+        times.append(min([times[-1] + seconds, *left]))
+        return left.pop(times[-1], None)
+
+    def send(_group, number):
+        sent.append((times[-1], number))
+        raise PermissionError
+
+    times, left, sent = [0], dict(inputs), []
+    monkeypatch.setattr("coord.cli.guardian.clock", lambda: times[-1])
+    guardian = Guardian(5, send)
+    guardian.read(b"77")
+    assert (guardian.watch(take), sent) == (status, signals)
+
+
+def test_its_clock_runs_on_while_the_machine_sleeps(monkeypatch):
+    clocks = SimpleNamespace(CLOCK_MONOTONIC=1, CLOCK_BOOTTIME=7, clock_gettime=float)
+    monkeypatch.setattr("coord.cli.guardian.time", clocks)
+    assert clock() == clocks.CLOCK_BOOTTIME

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from coord.cli import member as module
-from coord.cli.ensemble import _await_leader, leader, settings
+from coord.cli.ensemble import leader, settings
 from coord.cli.member import NewMember, member
 from coord.cli.quorum import quorum
-from coord.cli.reconfiguration import ReconfigClient, ReconfigError
+from coord.cli.reconfiguration import ReconfigClient, ReconfigError, _shape, phases
 from coord.client import BadArguments, ConnectionLoss, Unimplemented
 from coord.state.passwords import digest_id
 from coord.wire.address import Address
@@ -49,6 +49,7 @@ def kit(monkeypatch, with_super_user):
         (member, "remove 3", "removed: replica 3", "1 voter, 2 voter: majority"),
         (member, "remove 3,3 --quorums 'simple L=2 R=1'", "removed: replica 3", "L=2 R=1"),
         (member, "role 3 observer", "replica 3 follows and serves", "2 voter, 3 observer: "),
+        (member, "role 3 observer --quorums 'simple L=2 R=1'", "and serves", "L=2 R=1"),
         (member, f"add 4 {AT} --observer", "replica 4 follows and serves", "4 observer: "),
         (member, f"add 4 {AT} --no-wait", "votes when it has caught up", "4 learner: "),
         (member, f"move 3 {AT} --no-check", "replica 3 is known at d:2888 and d:2181", UNCHANGED),
@@ -78,6 +79,7 @@ def test_a_change_is_shown_and_then_made_unless_it_is_a_dry_run(
         (f"add 4 {AT} --quorums 'simple L=2 R=2'", 1, "refused: simple L=2 R=2: ", UNCHANGED),
         (f"add 4 {AT} --quorums majority --no-wait", 2, "cannot be combined", None),
         ("readmit 2", 1, "replica 2 votes, and has its original disk", UNCHANGED),
+        (f"add 4 {AT} --quorums majority --observer", 2, "cannot be combined", None),
         (f"add 4 {AT}", 75, "has followed no leader for 1 s", "4 learner: majority"),
         (f"add 4 {AT} --quorums 'simple L=3 R=2'", 75, "no leader", "4 observer: majority"),
         (f"replace 1 4 {AT}", 75, "no leader", "1 voter, 2 voter, 3 voter, 4 observer"),
@@ -144,11 +146,11 @@ def test_the_leadership_moves_unless_it_is_there_or_this_is_a_dry_run(kit):
     assert kit.found == new
 
 
-async def test_another_leader_than_the_wanted_one_is_a_temporary_failure(servers):
-    async with servers.connect() as zk:
-        with pytest.raises(ReconfigError, match="and not replica 9: try again") as raised:
-            await _await_leader(ReconfigClient(zk), 9)
-    assert raised.value.status == 75
+def test_another_leader_than_the_wanted_one_is_a_temporary_failure(kit, monkeypatch):
+    wanted = json.loads("".join(kit.run(member, "list --json")[1]))["leader"] % 3 + 1
+    monkeypatch.setattr(ReconfigClient, "change", ReconfigClient.preview)
+    status, lines = kit.run(leader, f"move {wanted}")
+    assert (status, lines[-1].endswith(f"and not replica {wanted}: try again")) == (75, True)
 
 
 @pytest.mark.parametrize(
@@ -248,6 +250,7 @@ FOUR = {"coord_replica": "4"}
     ("answers", "refusal"),
     [
         ([None, {}, FOUR], ""),
+        ([{}, FOUR], ""),
         ([FOUR | {"coord_ensemble": "1f"}], ""),
         ([FOUR | {"coord_ensemble": "0" * 16}], ""),
         ([FOUR | {"coord_ensemble": "2e"}], "has data of another ensemble"),
@@ -295,11 +298,13 @@ def test_a_refusal_after_a_good_preview_is_not_taken_for_a_lost_reply(kit, monke
         reply = await ask(self, wanted, is_trial=True)
         return reply if is_trial else attrs.evolve(reply, refusal="too late")
 
+    third = SimpleNamespace(**json.loads("".join(kit.run(member, "list --json")[1]))["members"][2])
     monkeypatch.setattr(ReconfigClient, "_ask", refuse_the_change)
     for command, words in (
         (member, "remove 3"),
         (member, "role 3 observer"),
         (member, f"move 3 {AT} --no-check"),
+        (member, f"move 3 d:2888 {third.client_address} --no-check"),
         (quorum, "set 'simple L=3 R=1'"),
         (settings, "--no-ttl"),
         (settings, "--super-digest ''"),
@@ -331,3 +336,49 @@ def test_a_new_super_password_is_hashed_with_the_first_algorithm(
     kit.preparations = [lambda zk: real_change(ReconfigClient(zk), "digest_algorithm=SHA256,SHA1")]
     assert kit.run(settings, f"--super-password {option}", "new\nnew\n")[0] == 0
     assert changes[0].endswith(f"super_digest={digest_id(b'super:new', algorithm)}")
+
+
+async def test_the_check_of_a_new_member_uses_tls_and_passes_over_dead_members(monkeypatch):
+    def said_by(place, tls):
+        return FOUR | {"coord_ensemble": "1f"} if tls and place.host != "dead" else None
+
+    async def look():
+        hosts = enumerate(("dead:1", "b:1"), start=1)
+        members = [attrs.evolve(NEW.told("voter"), id=n, client_address=at) for n, at in hosts]
+        return SimpleNamespace(before=SimpleNamespace(members=members))
+
+    monkeypatch.setattr(module, "said_by", said_by)
+    assert await module._ensemble(SimpleNamespace(look=look, tls="context"), 4) == "1f"
+
+
+async def test_a_member_that_answers_without_a_leader_is_given_up(autojump_clock, monkeypatch):
+    answering(monkeypatch, {"coord_leader": "0"})
+    with trio.fail_after(60), pytest.raises(ReconfigError, match="followed no leader for 30 s"):
+        await module._promote(OneMember("behind"), NEW, "voter", "")
+
+
+def test_a_new_voter_is_reported_only_once_it_votes(kit):
+    kit.preparations = [lambda zk: ReconfigClient(zk).change(NEW.line("observer"))]
+    assert (kit.run(member, "role 4 voter")[0], "4 learner" in kit.found) == (75, True)
+
+
+async def test_a_learner_that_votes_by_now_has_made_the_same_change(servers):
+    async with servers.connect() as zk:
+        reply = await ReconfigClient(zk).look()
+    learner, voter = (
+        attrs.evolve(reply, after=attrs.evolve(reply.after, members=(NEW.told(role),)))
+        for role in ("learner", "voter")
+    )
+    assert _shape(learner) == _shape(voter)
+
+
+async def test_a_voter_that_returns_changes_what_may_fail_and_a_look_needs_a_leader(servers):
+    async with servers.connect() as zk:
+        whole = (await ReconfigClient(zk).look()).after
+        first, *others = whole.members
+        lacking = attrs.evolve(whole, members=(attrs.evolve(first, is_whole=False), *others))
+        assert [line[:6] for line in phases(lacking, whole)] == ["before", "during", "after:"]
+        for replica in servers.replicas:
+            servers.pause(replica)
+        with trio.fail_after(40), pytest.raises(ReconfigError, match="no leader has answered"):
+            await ReconfigClient(zk).look()
