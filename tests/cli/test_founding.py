@@ -72,7 +72,10 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     keys = f'super_digest = "{digest}"\nttl = true\ndigest_algorithm = "SHA3-256,SHA-1"\n'
     kept.config.write_text(keys + kept.config.read_text())
     old = kept.data.with_name("old")
-    StoredReplica(old, attrs.evolve(SETTINGS, ttl_nodes=False)).storage.close()
+    replica = StoredReplica(old, attrs.evolve(SETTINGS, ttl_nodes=False))
+    replica.run("create /a x; create /b x")
+    replica.flush()
+    replica.storage.close()
     done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
     restored, start = done.output.splitlines()
     assert restored.startswith(f"restored into {kept.data}: zxid 0x")
