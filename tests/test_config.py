@@ -1,5 +1,6 @@
 """The configuration file: what is right is loaded, what is wrong is named, all of it at once."""
 
+import attrs
 import pytest
 
 from coord.config import Address, ConfigError, load
@@ -255,3 +256,19 @@ def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
 def test_an_ensemble_needs_a_voter(tmp_path):
     observers = GOOD.replace('client = "127', 'role = "observer"\nclient = "127')
     assert faults_of(tmp_path, observers) == ['replicas: none is a "voter"; at least one must be']
+
+
+@pytest.mark.parametrize(
+    ("ids", "join", "is_alone", "has_other_voters"),
+    [
+        ([2], "", True, False),
+        ([2], "seed:2181", False, True),
+        ([3, 2], "", False, False),  # 3 is an observer
+        ([2, 1], "", False, True),
+    ],
+)
+def test_what_a_file_says_of_the_others(tmp_path, ids, join, is_alone, has_other_voters):
+    full = loaded(tmp_path)
+    config = attrs.evolve(full, join=join, replicas=tuple(full.replicas[n - 1] for n in ids))
+    assert (config.is_alone, config.has_other_voters) == (is_alone, has_other_voters)
+    assert [member.id for member in config.members] == sorted(ids)

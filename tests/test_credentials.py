@@ -211,3 +211,13 @@ def test_a_root_in_the_certificates_own_file_ends_the_chain(monkeypatch):
     monkeypatch.setattr(credentials, "_authorities", lambda _path: [{"subject": 1, "issuer": 1}])
     signers = credentials._signers(SimpleNamespace(certificate="own.pem", authority=None), 1)
     assert [key for key, _path, _found in islice(signers, 2)] == ["tls_certificate"]
+
+
+def test_a_file_that_is_replaced_by_one_with_the_same_time_is_read_again(tmp_path):
+    file, new = tmp_path / "file", tmp_path / "new"
+    for path in (file, new):
+        path.write_text(path.name)
+        os.utime(path, (0, 0))
+    kept = Renewed([file], file.read_text, pytest.fail)
+    new.replace(file)
+    assert kept.newest == "new"

@@ -111,3 +111,10 @@ def test_a_proof_is_good_for_its_own_login_only():
     second.step(b"")
     with pytest.raises(AuthFailed, match="another nonce"):
         second.step(proof)
+
+
+def test_an_unknown_user_does_not_get_in_with_an_empty_password():
+    login = DigestLogin(PASSWORDS, "nonce")
+    told, _ = digest_md5.answer("eve", "", login.step(b"")[0], b"once")
+    with pytest.raises(AuthFailed, match="user 'eve' is unknown"):
+        login.step(told)

@@ -125,6 +125,7 @@ def test_a_server_alone_needs_no_number(read, own):
         ("quorumListenOnAllIPs=false", "peer_address", None),
         ("tickTime=25\\\n  00", "tick_ms", 2500),
         ("weight.1=3", "quorums", "weighted 1=3 2=1 3=1 L=3 R=3"),
+        ("weight.1=3\nserver.4=a:2888:3888:observer", "quorums", "weighted 1=3 2=1 3=1 L=3 R=3"),
         ("group.1=1:2\ngroup.2=3", "quorums", "hierarchical [1,2] [3]"),
         ("group.1=1:2:3\nweight.2=2", "quorums", "hierarchical [1,2=2,3]"),
         ("4lw.commands.whitelist=", "four_letter_words", ("srvr",)),  # zkServer.sh asks it

@@ -463,3 +463,64 @@ def test_a_long_replay_does_not_keep_all_changes_in_memory(followed, monkeypatch
     monkeypatch.setattr(replaying, "FLUSHED_BYTES", 1)
     monkeypatch.setattr(AppliedState, "apply", measured)
     assert (followed.at(), sizes) == ("5", [0] * 5)
+
+
+def test_files_that_are_removed_as_too_old_during_a_check_are_no_loss(followed, monkeypatch):
+    def after_a_removal(*arguments):
+        followed.archive.keep(1)
+        return trail(*arguments)
+
+    followed.back_up()
+    trail = archiving.Trail
+    monkeypatch.setattr(archiving, "Trail", after_a_removal)
+    [stretch] = stretches_in(followed.archive.folder)
+    assert (stretch.since, stretch.loss) == (followed.archive.newest, None)
+
+
+def test_a_batch_with_a_gap_is_refused_as_a_whole(followed):
+    followed.replica.run("set /a 6; set /a 7; set /a 8")
+    with pytest.raises(GapError):
+        followed.archive.append(0, followed.new_entries[::2])
+    followed.add_log()
+    assert followed.at() == "8"
+
+
+def test_a_backup_that_was_set_aside_is_removed_with_its_log(followed):
+    [oldest] = followed.archive.folder.glob("*.backup")
+    followed.archive.set_aside(unreadable(oldest, OSError(errno.EIO, "EIO")))
+    followed.back_up()
+    followed.archive.keep(1)
+    assert not list(oldest.parent.glob(f"{oldest.stem}.*"))
+
+
+def test_only_its_user_can_read_an_archive(followed):
+    folder = followed.archive.folder
+    assert {path.stat().st_mode & 0o077 for path in (folder, *folder.iterdir())} == {0}
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EBADMSG])
+def test_a_backup_that_the_disk_cannot_read_is_damaged(tmp_path, code):
+    assert unreadable(tmp_path / "1.backup", OSError(code, "bad")).fault == "cannot be read: bad"
+
+
+def test_a_log_that_keeps_growing_is_reread_and_its_damage_is_reported_once(followed):
+    log = max(followed.archive.folder.glob("*.log"))
+    scrub, found = archive_scrub.ArchiveScrub(log.parent), []
+    assert scrub.look(0) == []
+    log.write_bytes(b"?" + log.read_bytes()[1:])
+    for now_s in (60, 120):
+        followed.replica.run("set /a more")
+        followed.add_log()
+        found.append([each.path for each in scrub.look(now_s)])
+    assert found == [[log], []]
+
+
+def test_the_end_of_the_entries_before_a_later_backup_is_not_the_newest_state(followed):
+    followed.back_up()
+    with followed.archive.backup() as file:
+        file.writelines(Backup.begin(followed.replica.storage.tree, TIME_MS + 9000))
+    founding = NewEnsemble(1, config(followed.path).members, None)
+    for time_ms, is_newest in ((TIME_MS + 8000, False), (None, True)):
+        wanted, data = WantedState(time_ms=time_ms), followed.path / str(time_ms)
+        replay = replaying.restore_moment(followed.archive.folder, wanted, data, founding, max)
+        assert replay.is_at_end == is_newest

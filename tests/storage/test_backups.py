@@ -1,9 +1,11 @@
 """Backups: the file, and the ensemble that begins with it."""
 
 import io
+import json
 import os
 import shutil
 from contextlib import closing
+from zlib import crc32
 
 import attrs
 import pytest
@@ -386,3 +388,10 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
 def test_a_backup_whose_format_is_no_number_is_damaged(backup):
     with pytest.raises(BackupError, match="its first line is damaged"):
         whole(backup.replace(b" 1 ", b" ? ", 1))
+
+
+def test_a_field_that_a_later_release_adds_to_the_summary_is_ignored(backup):
+    line, _, rest = backup.partition(b"\n")
+    text = json.dumps(json.loads(line.split(b" ", 4)[-1]) | {"later": 1}).encode()
+    newer = b"coord backup 1 %08x %s\n%s" % (crc32(text), text, rest)
+    assert whole(newer)[0][0].summary == whole(backup)[0][0].summary

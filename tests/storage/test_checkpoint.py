@@ -169,3 +169,19 @@ def test_a_journal_that_rots_after_the_scrub_is_not_read(open_tree, database, ke
     flip_bit(tree.file.environment.path, database, key, 0)
     with tree.file.environment.read() as transaction, pytest.raises(DamagedTree, match=finding):
         read_journal(tree.file, transaction)
+
+
+def test_a_journal_is_committed_alone_merged_in_bounded_bytes_and_dropped(open_tree):
+    tree = open_tree(limits=CheckpointLimits(pages=0, step_bytes=10_000, turn=1))
+    fill(tree, 20, value=bytes(3000))
+    writer, stored = tree.freeze(LogPosition(1, 1, 1), b""), []
+    writer.commit()
+    while not writer.is_done:
+        writer.fill(float("inf"))
+        writer.commit()
+        with tree.file.environment.read() as transaction:
+            if tree.file.get_state(transaction, b"point"):
+                stored.append(transaction.stat(tree.file.nodes)["entries"])
+            pieces = transaction.stat(tree.file.journal)["entries"]
+    assert (stored[0], stored[-1], pieces) == (0, 31, 0)
+    assert len(stored) > 5

@@ -104,3 +104,16 @@ def test_a_last_entry_that_is_not_the_recorded_one_is_damaged(open_log, tmp_path
     open_log().write([persist(*entries, hard=HardState(1, 1, 0, 0, reach))])
     with closing(LogFile(tmp_path / "log" / "data.mdb")) as file:
         assert file.extent(file.states()[1]) == (intact, 3)
+
+
+def test_without_a_tree_a_trimmed_log_is_checked_from_its_base(path, start):
+    storage = start()
+    storage.log.write([], trim_to=3, configuration=b"members")
+    storage.distrust_tree("it is wrong")
+    storage = start(may_lack_tree=True)
+    assert (storage.damaged_index, storage.log.last_index) == (None, 10)
+
+
+def test_a_log_that_ends_before_its_commit_index_lacks_entries(start):
+    start().log.write([persist(*ENTRIES[:2], hard=HardState(1, 1, 3))])
+    assert start(may_lack_entries=True).damaged_index == 3

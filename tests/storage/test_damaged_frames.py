@@ -261,3 +261,12 @@ def test_a_frame_repeats_the_promise_of_one_that_is_still_in_flight(storage, sta
         log.commit()
     log.finish()
     assert log.hard == start().log.hard == promise
+
+
+def test_the_tree_may_stand_in_a_damaged_frame_that_only_a_promise_follows(storage, start, folder):
+    storage.log.write(appending(3, 4))
+    storage.log.write([persist(hard=hard_at(4, promised=2))])
+    write_checkpoint(storage.tree, position_after(ENTRIES[3]), b"configuration")
+    damage(folder, 0)
+    log = start().log
+    assert (log.base.index, log.hard) == (4, hard_at(4, promised=2))

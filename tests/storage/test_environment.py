@@ -12,7 +12,15 @@ from typing import Any
 import lmdb
 import pytest
 
-from coord.storage.environment import Environment, failure, map_bytes_for, sync_folder, volume_bytes
+from coord.storage.environment import (
+    Environment,
+    failure,
+    map_bytes_for,
+    new_folder,
+    sync_folder,
+    volume_bytes,
+    whole_file,
+)
 from coord.storage.errors import DamagedTree, DataFolderError, DiskFull, StorageFailed
 from coord.storage.folder import DataFolder
 from coord.storage.storage import Storage
@@ -118,3 +126,10 @@ def test_blocks_that_are_reserved_for_root_are_not_free(tmp_path, monkeypatch, b
     status = SimpleNamespace(f_bsize=4096, f_frsize=512, f_blocks=blocks, f_bfree=3, f_bavail=2)
     monkeypatch.setattr("coord.unix.statvfs", lambda _path: status)
     assert volume_bytes(tmp_path) == wanted
+
+
+@pytest.mark.parametrize("below", ["", "new/newer"])
+def test_an_interrupted_write_removes_what_it_made_and_nothing_else(tmp_path, below):
+    with pytest.raises(SystemExit), new_folder(tmp_path / below) as made, whole_file(made / "file"):
+        raise SystemExit
+    assert list(tmp_path.iterdir()) == []

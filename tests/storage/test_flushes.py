@@ -101,3 +101,8 @@ def test_the_scrub_of_an_archive_reads_the_disk_and_not_the_page_cache(tmp_path,
     assert ArchiveScrub(archive.folder).look(0) == []
     files = [*archive.folder.glob("*.log"), *archive.folder.glob("*.backup")]
     assert {*dropped} == {path.stat().st_ino for path in files}
+
+
+def test_the_folder_of_a_new_log(flushed, open_log, tmp_path):
+    open_log()
+    assert flushed.has_name(tmp_path / "log")

@@ -151,9 +151,27 @@ def test_root_gives_a_link_to_the_owner_and_not_the_file_behind_it(tmp_path, mon
     given, link = [], tmp_path / "data" / "link"
     link.parent.mkdir()
     link.symlink_to(tmp_path / "foreign")
+    (link.parent / "lost+found").mkdir()  # it stays root's
     if not os.geteuid():
         os.chown(link.parent, 1234, 1234)
     monkeypatch.setattr("coord.unix.geteuid", lambda: 0)
     monkeypatch.setattr("coord.unix.chown", chown)
     give_to_owner(link.parent)
     assert given == [link]
+
+
+def test_the_write_ahead_file_is_not_used_in_a_folder_that_took_this_ones_place(start, tmp_path):
+    storage = start()
+    storage.folder.path.rename(tmp_path / "moved")
+    storage.folder.log_path.mkdir(parents=True)
+    with pytest.raises(StorageFailed, match="gone or replaced"):
+        storage.write_ahead()
+    assert not storage.log.writes_ahead
+    assert list(storage.folder.path.rglob("*")) == [storage.folder.log_path]
+
+
+def test_a_tree_that_cannot_be_written_is_refused_and_not_called_damaged(tmp_path):
+    Storage.open(tmp_path, 1).close()
+    (tmp_path / "tree.1" / "foreign").symlink_to("/sys/kernel/uevent_seqnum")  # nobody's
+    with pytest.raises(DataFolderError, match=r"cannot be used: .*tree\.1/foreign"):
+        DataFolder(tmp_path, 1)

@@ -15,6 +15,7 @@ from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.founding import Rescue, rescue_last_disk
 from coord.storage.storage import Storage
 from coord.tasks.folder_chores import LostDisks
+from tests.operations.server import SETTINGS
 from tests.replica.ensemble import ServedEnsemble
 from tests.storage import samples
 from tests.storage.samples import spoil
@@ -49,6 +50,7 @@ def test_all_that_the_log_holds_is_rescued_into_an_ensemble_of_one_voter(survivo
     assert served.run("get /app") == "changed"
     assert served.run("get /last") == "x"
     assert served.run("exists /mine") == "-101"
+    assert served.server.machine.settings.password_key != SETTINGS.password_key
     now = Configuration.decode(storage.configuration())
     assert now.ensemble != found.configuration.ensemble
     assert now.voters() == (1,)
@@ -206,3 +208,42 @@ def test_the_disk_of_a_replica_without_a_vote_is_never_the_last_one(tmp_path):
     replica.storage.close()
     remember_lost_disks(tmp_path, disks(tmp_path, 2, 3))
     assert rescue_last_disk(tmp_path) is None
+
+
+def test_a_log_that_takes_many_reads_is_rescued_to_its_end(survivor, start, monkeypatch):
+    monkeypatch.setattr("coord.storage.catch_up.READ_BYTES", 1)
+    rescue(survivor)
+    assert StoredShell(StateMachine(start().tree)).run("get /last") == "x"
+
+
+@pytest.mark.parametrize("text", ["", "[[2, 2]", "7", "[[2]]"])
+def test_a_damaged_record_of_lost_disks_names_none(tmp_path, text):
+    (tmp_path / "lost-disks.json").write_text(text)
+    assert lost_disks(tmp_path) == frozenset()
+
+
+def test_a_rescue_replaces_the_copy_of_an_interrupted_one_with_a_private_one(survivor):
+    left = survivor / f"before-rescue.{7:016x}"
+    (left / "log").mkdir(parents=True)
+    assert rescue(survivor)[1] == left
+    assert {path.stat().st_mode & 0o077 for path in survivor.rglob("*")} == {0}
+
+
+def test_a_rescue_forgets_the_other_disks_and_outnumbers_the_old_ensemble(
+    survivor, start, monkeypatch
+):
+    rescue(survivor)
+    before = disks(survivor, 2, 3)
+    monkeypatch.setattr("time.time_ns", lambda: 10**9)  # the clock was reset
+    found, _ = rescue(survivor)
+    assert before == {(2, 0), (3, 0)}
+    assert Configuration.decode(start().configuration()).ensemble > found.configuration.ensemble
+
+
+def test_a_lost_disk_is_forgotten_when_its_member_has_another_or_is_removed(tmp_path):
+    replica = ServedEnsemble.led(3)[1].replica
+    replica.links.ready.pop(2)
+    away = 2, replica.node.configuration.member(2).disk_id
+    remember_lost_disks(tmp_path, frozenset({away, (2, 12345), (9, 9)}))
+    LostDisks(replica, tmp_path, is_alone=False).look()
+    assert lost_disks(tmp_path) == {away}

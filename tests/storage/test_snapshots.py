@@ -119,6 +119,7 @@ def test_a_transfer_ends_before_a_disk_is_full(tree, monkeypatch, room, least, f
     free[0] = least - 1
     with pytest.raises(TransferExpired, match="of the room on the disk"):
         next(export)
+    assert tree._view._holders == 1
 
 
 def test_a_transfer_ends_when_its_tree_is_replaced(tree):

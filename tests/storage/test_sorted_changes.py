@@ -137,3 +137,12 @@ def test_the_bound_of_a_parent_is_looked_up_once_after_two_misses(open_tree):
         bounds.note_miss(b"/parent1", tree.file.keys)
         known.append((bounds.excludes(b"/parent1", b"z"), len(bounds._missed)))
     assert known == [(False, 1), (True, 0), (True, 0)]
+
+
+def test_each_changed_row_may_cost_a_page(bounds):
+    assert gathered({b"\1row%d" % number: None for number in range(50)}, bounds).pages_max >= 50
+
+
+def test_each_hashed_name_may_cost_a_page_even_beside_a_rising_one(bounds):
+    paths = [b"/parent1/z", *(b"/parent1/z%0600d" % number for number in range(50))]
+    assert gathered(dict.fromkeys(paths, b""), bounds).pages_max >= 50

@@ -232,3 +232,15 @@ def test_a_fault_of_the_old_tree_right_behind_the_commit_spares_the_new(storage,
     storage.log.commit()
     storage.distrust_tree("the old one is damaged")
     assert start().tree.point == point
+
+
+def test_a_replica_that_loses_a_received_tree_knows_the_members_and_is_not_new(
+    storage, leader, start
+):
+    assert storage.is_new
+    name, point = receive(storage, leader)
+    snapshot = snapshot_named(name, point)
+    storage.log.write([persist(snapshot=snapshot)])
+    storage.folder.remove_tree(name)
+    storage = start(may_lack_tree=True)
+    assert (storage.configuration(), storage.is_new) == (snapshot.configuration.encode(), False)

@@ -129,6 +129,7 @@ def test_a_log_that_begins_anew_does_not_find_the_writes_of_another(log, open_lo
     log.close()
     (tmp_path / "log" / "data.mdb").unlink()
     assert open_log().last_index == 0
+    assert not (tmp_path / "log" / AHEAD).exists(), "it would prove a transaction that is lost"
 
 
 def test_older_releases_do_not_open_a_folder_whose_log_is_written_ahead(start, tmp_path):
@@ -179,3 +180,15 @@ def test_a_file_whose_allocation_was_interrupted_is_allocated_again(log, open_lo
     os.truncate(tmp_path / "log" / AHEAD, PAGE_BYTES)
     open_log().write_ahead()
     assert (tmp_path / "log" / AHEAD).stat().st_size == write_ahead.FILE_BYTES
+
+
+def test_no_frame_is_staged_while_a_transaction_is_in_flight(log):
+    assert log.stage([persist(ENTRIES[0], truncate_after=0)])
+    assert not log.stage([persist(hard=HardState(2, 2))])
+
+
+def test_a_file_that_found_no_room_gives_back_what_it_took(open_log, tmp_path):
+    log = open_log()
+    with files_up_to(PAGE_BYTES), pytest.raises(StorageError):
+        log.write_ahead()
+    assert not (tmp_path / "log" / AHEAD).exists()

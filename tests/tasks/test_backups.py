@@ -22,7 +22,7 @@ from coord.state.permissions import SUPER
 from coord.storage.archive import ArchiveWriter, backups_in, stretches_in
 from coord.storage.backups import Backup, BackupReader
 from coord.storage.catch_up import write_checkpoint
-from coord.storage.errors import TransferExpired
+from coord.storage.errors import DamagedEntry, TransferExpired
 from coord.storage.rehearsal import note_rehearsal
 from coord.tasks.backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.tasks.checkpointer import Checkpointer
@@ -142,6 +142,7 @@ async def test_it_shows_nobody_more_than_reads_do(replica, acl):
     replica.flush()
     with pytest.raises(NoAuth):
         taken(replica)
+    assert replica.storage.tree._view._holders == 1, "the next client has its turn"
 
 
 @pytest.fixture
@@ -215,6 +216,7 @@ async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(gu
     write_checkpoint(guarded.storage.tree, LogPosition(10**9, 1, 1), b"")
     write()
     taken(guarded)
+    guarded.server.machine._view.access.backups.end()  # as after IDLE_S
     assert checkpointer.trim_to() == begun
     room.log.is_filling = True
     assert checkpointer.trim_to() > begun, "to refuse writes costs more"
@@ -567,3 +569,11 @@ async def test_a_follower_does_not_ask_an_ensemble_for_the_entries_of_its_predec
     machine.configuration = attrs.evolve(before, ensemble=8).encode()
     await follower._bridge_gap()
     assert await follower._entries_after(stretch) is None
+
+
+async def test_a_damaged_entry_that_a_follower_asks_for_is_a_gap():
+    def entries(after, _bytes_max):
+        raise DamagedEntry(after + 1)
+
+    with pytest.raises(BadArguments):
+        LiveBackups(SimpleNamespace(entries=entries)).entries(0)

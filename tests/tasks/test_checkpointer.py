@@ -258,8 +258,9 @@ def test_a_commit_that_ends_after_its_checkpoint_was_aborted_changes_nothing(hel
     assert advance(held)
     _commit, committed = held._writer.pop()
     held.stop()
-    committed(None)
-    assert not held._is_filling
+    for held._checkpoint in ("the next one", None):
+        committed(None)
+        assert not held._is_filling
 
 
 def test_a_snapshot_that_had_to_give_up_the_tree_restarts(held, monkeypatch):
@@ -336,3 +337,32 @@ def test_a_disk_error_during_a_transfer_is_not_taken_for_a_damaged_chunk(step):
     step(TreeImport("tree.2", SimpleNamespace(feed=fail, finish=fail), jobs, print))
     with pytest.raises(DiskFull):
         jobs.run()
+
+
+def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint(held):
+    held._room().looked(Space(96 * MIB, 96 * MIB, 0, 0))
+    fill(held._storage.tree, 5, value=bytes(MIB))
+    for held.is_scrubbing in (True, False):
+        assert held.overloaded == held.is_scrubbing
+    apply(held, 1)
+    assert not advance(held)
+    assert not held.overloaded, "the checkpoint waits for a log write"
+    held.log_is_durable(1)
+    assert advance(held)
+    assert held.overloaded
+
+
+def test_an_abandoned_import_ends_before_another_tree_is_installed(held):
+    held.receive().abandon()
+    name, target = held._storage.begin_import()
+    target.finish(Checkpoint(point := LogPosition(50, 1, 7)))
+    held._storage.log.write([persist(snapshot=snapshot_named(name, point))])
+    held.install()
+    assert held._writer == []
+
+
+def test_who_reads_the_log_gets_no_entry_that_may_be_uncommitted(held):
+    entries = history(2)
+    held._storage.log.write([persist(*entries)])
+    apply(held, 1)
+    assert held.entries(0, MIB) == entries[:1]

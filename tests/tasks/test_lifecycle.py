@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from coord.tasks import lifecycle
+from coord.tasks.folder_chores import ADDRESSES
 from coord.tasks.lifecycle import HAND_OVER_S, before_a_signal, hand_over
 from tests.ensemble.commands import run_python
 from tests.storage.test_backups import config
@@ -103,3 +104,19 @@ async def test_the_warm_up_does_not_delay_the_start(monkeypatch):
     )
     await lifecycle.warm_up()
     assert asked_s == [pytest.approx(begun + lifecycle.WARM_UP_AFTER_S)]
+
+
+async def test_a_start_recalls_addresses_then_waits_for_its_own_and_for_its_certificate(
+    tmp_path, monkeypatch
+):
+    async def wait(wanted, _warn):
+        steps.append(wanted)
+
+    steps, file = [], SimpleNamespace(data_dir=tmp_path, places={}, replicas=(), tls="files")
+    (tmp_path / ADDRESSES).write_text('{"zk": ["10.0.0.1"]}')
+    monkeypatch.setattr(lifecycle.names, "recall", steps.append)
+    for name in ("await_places", "await_certificate"):
+        monkeypatch.setattr(lifecycle, name, wait)
+    service_manager, signals = SimpleNamespace(look=dict), trio.open_memory_channel(0)
+    assert await lifecycle.can_begin(file, print, service_manager, signals[1])
+    assert steps == [{"zk": ("10.0.0.1",)}, file.places, file.tls]

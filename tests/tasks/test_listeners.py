@@ -463,3 +463,12 @@ async def test_a_peer_gets_in_when_clients_have_used_up_their_descriptors(tmp_pa
             with socket.create_connection((client.host, client.port)):
                 await served.serve_until(lambda: served.warnings, 30)
     assert "refused because of a limit of this host" in served.warnings[0]
+
+
+async def test_a_peer_needs_a_certificate_even_if_clients_need_none(tmp_path):
+    ours = Authority(tmp_path)
+    keys = keys_of(ours.files("replica", client_auth="none"))
+    async with opened(1, tmp_path, **keys) as served, trio.open_nursery() as nursery:
+        nursery.start_soon(served.serve_until, lambda: served.warnings or served.replica.lost, 30)
+        (await trio.to_thread.run_sync(dial, served.peer, ours.context())).close()
+    assert ["it shows no certificate" in line for line in served.warnings] == [True]

@@ -4,8 +4,10 @@ import socket
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from coord.tasks import mesh
+from coord.tasks.peer_links import PeerSocket
 from coord.tasks.sockets import UnknownNameError
 from coord.tasks.tls import HandshakeError, MuteError
 from tests.tasks.test_listeners import dialled, opened
@@ -106,3 +108,20 @@ async def test_a_probe_of_an_earlier_silence_does_not_close_a_link(
         with theirs:
             await links._close_if_dead(link)
         assert transport.closed.is_set() != has_spoken
+
+
+async def test_a_peer_that_resumes_gets_a_moment_to_answer_on_its_link(autojump_clock):
+    async def probe_until(_other, _is_over):
+        nursery.start_soon(answer)
+
+    async def answer():
+        await trio.sleep(mesh.DIAL_AGAIN_S / 2)
+        link.is_silent = False
+
+    transport, closed = PeerSocket.__new__(PeerSocket), []
+    transport.closed = trio.Event()
+    link = SimpleNamespace(transport=transport, peer=2, is_silent=True, quiet_since_ms=0)
+    links = SimpleNamespace(_probe_until=probe_until, _close=closed.append)
+    async with trio.open_nursery() as nursery:
+        await mesh.Mesh._close_if_dead(links, link)
+    assert closed == []

@@ -80,3 +80,10 @@ def test_an_identity_file_that_is_written_anew_is_no_trouble(storage):
         shutil.copy(identity, identity.with_name("new")).replace(identity)
         files.look()
     assert lines == []
+
+
+def test_a_file_that_is_emptied_counts_as_gone(storage):
+    files, _lines = watched(storage)
+    (storage.folder.log_path / "ahead").write_bytes(b"")
+    files.look()
+    assert LOST in files.warning

@@ -205,3 +205,26 @@ def test_requests_are_served_at_the_time_after_the_wait(slow):
     slow.replica.take_time, poller.serve = seen.append, lambda _ready: seen.append("served")
     slow.loop.round(0.0)
     assert seen == [log.now_s * 1000, "served"]
+
+
+def test_the_log_waits_while_the_memtable_is_too_large(slow):
+    slow.loop._checkpointer.overloaded = True
+    slow.write(1)
+    assert slow.stored == []
+    slow.loop._checkpointer.overloaded = False
+    slow.loop.round(0.0)
+    assert slow.stored == [1]
+
+
+def test_a_round_tells_the_log_and_the_checkpointer_what_each_must_keep(slow):
+    log, checkpointer, steps = slow.loop._log, slow.loop._checkpointer, []
+    persists = (SimpleNamespace(number=1), SimpleNamespace(number=2))
+    slow.replica.round = iter([persists, ()]).__next__
+    slow.replica.transfers.lowest_index = 7
+    checkpointer.configuration = b"members"
+    checkpointer.trim_to = lambda lowest_transfer=99: lowest_transfer
+    checkpointer.keep = lambda _now_ms, handed_out, *_: steps.append(("awaits", handed_out))
+    log.stage = lambda _persists, *trim: steps.append(("trims", *trim))
+    log.note = lambda: steps.append("marks")
+    slow.loop.round(0.0)
+    assert steps == [("trims", 7, b"members"), "marks", ("awaits", 2)]

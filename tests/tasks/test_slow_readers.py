@@ -11,7 +11,7 @@ from coord.replica.messages import PeerMessageError
 from coord.replica.outbox import SlicedReply
 from coord.tasks.buffers import RECEIVE_BYTES, SHORT_BYTES
 from coord.tasks.client_connections import TERSE_BYTES, ClientSocket
-from coord.tasks.peer_links import LENGTH, PeerSocket
+from coord.tasks.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
 from coord.tasks.poller import Poller
 from coord.tasks.readiness import BROKEN, READ
 from tests.episodes import twice
@@ -203,3 +203,12 @@ def test_the_frames_behind_one_that_ends_a_link_are_not_handled(ends, is_refused
     theirs.send(LENGTH.pack(1) + b"a" + LENGTH.pack(1) + b"b")
     transport.ready(READ)
     assert frames == [b"a"]
+
+
+def test_a_link_without_a_hello_is_cut_as_soon_as_its_frame_is_too_long_for_one(ends):
+    poller, ours, theirs = ends
+    transport = linked(poller, ours)
+    theirs.sendall(LENGTH.pack(2 * HELLO_BYTES_MAX) + bytes(HELLO_BYTES_MAX + 1))
+    while not transport.closed.is_set() and (ready := poller.wait(0)):
+        poller.serve(ready)
+    assert transport.closed.is_set()
