@@ -43,6 +43,15 @@ def checkpointer(tmp_path, monkeypatch):
         yield made
 
 
+def install_tree(checkpointer):
+    """Receive and install a tree that stands at entry 50."""
+    storage, point = checkpointer._storage, LogPosition(50, 1, 7)
+    name, target = storage.begin_import()
+    target.finish(Checkpoint(point))
+    storage.log.write([persist(snapshot=snapshot_named(name, point))])
+    checkpointer.install()
+
+
 def folders(path):
     return sorted(entry.name for entry in path.iterdir() if entry.name.startswith("tree."))
 
@@ -63,11 +72,7 @@ def test_a_tree_that_was_never_flushed_is_not_exported_and_not_held(checkpointer
 
 def test_who_reads_the_log_learns_at_once_that_a_received_tree_has_left_a_gap(checkpointer):
     """Or a followed backup would lack all of that until somebody writes again."""
-    storage, point = checkpointer._storage, LogPosition(50, 1, 7)
-    name, target = storage.begin_import()
-    target.finish(Checkpoint(point))
-    storage.log.write([persist(snapshot=snapshot_named(name, point))])
-    checkpointer.install()
+    install_tree(checkpointer)
     assert checkpointer.entries(50, 1 << 20) == []
     with pytest.raises(IndexError):
         checkpointer.entries(9, 1 << 20)
@@ -258,9 +263,13 @@ def test_a_commit_that_ends_after_its_checkpoint_was_aborted_changes_nothing(hel
     assert advance(held)
     _commit, committed = held._writer.pop()
     held.stop()
-    for held._checkpoint in ("the next one", None):
-        committed(None)
-        assert not held._is_filling
+    committed(None)
+    assert not held._is_filling
+    install_tree(held)
+    apply(held, CHECKPOINT_BYTES + 1)
+    assert not advance(held)  # the next checkpoint waits for its log write
+    committed(None)
+    assert not held._is_filling
 
 
 def test_a_snapshot_that_had_to_give_up_the_tree_restarts(held, monkeypatch):
@@ -354,10 +363,7 @@ def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint
 
 def test_an_abandoned_import_ends_before_another_tree_is_installed(held):
     held.receive().abandon()
-    name, target = held._storage.begin_import()
-    target.finish(Checkpoint(point := LogPosition(50, 1, 7)))
-    held._storage.log.write([persist(snapshot=snapshot_named(name, point))])
-    held.install()
+    install_tree(held)
     assert held._writer == []
 
 
