@@ -1,5 +1,6 @@
 """Reads and updates the lists of faults: one TOML file for each package, in this folder."""
 
+import ast
 import json
 import re
 import subprocess
@@ -81,4 +82,10 @@ def modules_without_fault(commit: str) -> list[str]:
     changed = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
     covered = {fault.module for fault in listed_faults()}
     modules = [path for path in changed if path.endswith(".py") and path not in covered]
-    return [path for path in modules if "def " in (ROOT / path).read_text(encoding="utf-8")]
+    return [path for path in modules if defines_a_function((ROOT / path).read_bytes())]
+
+
+def defines_a_function(source: bytes) -> bool:
+    """Whether a module has a function or a method. An example in a docstring does not count."""
+    nodes = ast.walk(ast.parse(source))
+    return any(isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) for node in nodes)
