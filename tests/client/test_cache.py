@@ -98,11 +98,24 @@ async def test_while_cut_off_the_state_stays_and_says_how_old_it_is(servers, zk,
                 servers.expire(zk.session.id)
             await trio.sleep(2)
             assert list(cache) == ["/", "/a"]
-            assert trio.current_time() - cache.stale_since >= 2
+            assert trio.current_time() - cache.stale_since >= 3  # since the last reply
         for expected in (["/"], ["/", "/b"]):
             await cache.sync()
             assert list(cache) == expected
             grow(servers, "/svc/b")
+
+
+async def test_a_cache_that_lags_claims_neither_a_later_time_nor_a_later_zxid(fake, zk):
+    grow(fake, "/svc")
+    async with zk.cache("/svc") as cache:
+        fake.mute, began = {OpCode.GET_DATA, OpCode.ADD_WATCH}, trio.current_time()
+        for data in (b"1", b"2"):
+            fake.tree.put("/svc", data)
+            await trio.sleep(1)
+        assert cache.stale_since == began
+        fake.cut()
+        await zk.sync()
+        assert cache.zxid < fake.tree["/svc"].mzxid
 
 
 async def test_after_a_gap_unchanged_data_are_not_read_again(fake, zk):

@@ -13,9 +13,11 @@ import trio.testing
 
 from coord import client
 from coord.client import State
+from coord.client.connection import Pending
 from coord.client.ensemble import members
 from coord.client.servers import open_any
 from coord.wire.numbers import OpCode
+from coord.wire.requests import SyncRequest
 from tests.client.waiting import States, is_waited_for, leave, says_nothing, until_quiet
 from tests.operations.server import TIME_MS, Fan, configuration
 
@@ -99,6 +101,11 @@ async def test_a_server_is_told_what_the_client_has_seen(fake, zk):
         fake.cut()
         await zk.exists("/")
         assert made.czxid <= fake.zxids[-1] <= fake.tree.zxid
+    fake.expire(zk.session.id)
+    await trio.sleep(1)
+    fake.cut()  # the new session has had no reply yet
+    await zk.exists("/")
+    assert made.czxid <= fake.zxids[-1]
 
 
 def tasks():
@@ -150,12 +157,17 @@ async def test_a_fault_of_what_opens_streams_comes_out_as_it_is(autojump_clock):
         await connecting.__aenter__()
 
 
-async def test_when_away_requests_fail_at_once_if_told_so_but_not_what_goes_on_for_long(fake):
-    async with fake.connect(when_away="fail") as zk, zk.watch("/a") as states:
+@pytest.mark.parametrize("instruments", [[], [client.Instrument()]], ids=["plain", "observed"])
+async def test_when_away_requests_fail_at_once_if_told_so_but_not_what_goes_on_for_long(
+    fake, instruments
+):
+    connected = fake.connect(when_away="fail", instruments=instruments)
+    async with connected as zk, zk.watch("/a") as states:
         assert await anext(states) is None
         leave(fake)
         await until_quiet()
-        for request in (zk.get("/a"), zk.set("/a", b""), zk.transaction().commit(), zk.sync()):
+        several = zk.transaction().commit(), zk.snapshot().read()
+        for request in (zk.get("/a"), zk.set("/a", b""), zk.sync(), *several):
             with pytest.raises(client.Away, match="one:1: one:1 cannot be reached"):
                 await request
         async with zk.batch() as batch:
@@ -169,6 +181,15 @@ async def test_when_away_requests_fail_at_once_if_told_so_but_not_what_goes_on_f
         async with zk.lock("/x"):
             await zk.create("/a", b"1")
         assert (await anext(states)).data == b"1"
+
+
+async def test_a_batch_that_may_not_wait_waits_for_room_and_keeps_the_outcomes_that_it_has(fake):
+    fake.drop_reply(OpCode.DELETE, lambda: fake.down.add(-1))
+    async with fake.connect(when_away="fail", in_flight=1) as zk, zk.batch() as batch:
+        made, lost, unsent = batch.create("/a"), batch.delete("/a"), batch.create("/b")
+    assert (made.result(), lost.is_lost) == ("/a", True)
+    with pytest.raises(client.Away):
+        unsent.result()
 
 
 # Read-only servers.
@@ -204,11 +225,15 @@ async def test_after_a_time_on_a_read_only_server_the_session_is_resumed_if_it_l
         await states.wait(State.READ_ONLY)
         with pytest.raises(trio.TooSlowError), trio.fail_after(1):
             await zk._calls.exists("/", session=session)
+        with pytest.raises(trio.TooSlowError), trio.fail_after(1):
+            await zk._calls.loop.attached()
         await trio.sleep(seconds)
         fake.alone = {2, 3}
         with trio.fail_after(3):
             await states.wait(State.CONNECTED)
         assert (zk.session is session) == (session.ended is None) == (not seconds)
+        await until_quiet()
+        assert len(fake.connections) == 1  # the read-only one is closed
     assert states.names == ["CONNECTED", "AWAY", "READ_ONLY", "CONNECTED", "CLOSED"]
 
 
@@ -249,6 +274,14 @@ async def test_the_members_of_the_ensemble_are_tried_beside_the_name_given(fake)
             assert tried == {"zk", *(f"10.0.0.{number}" for number in ids)}
             fake.down = set()
             await zk.sync()
+
+
+async def test_a_client_that_follows_members_works_at_a_server_without_a_configuration(fake):
+    for opcode in (OpCode.GET_DATA, OpCode.EXISTS):
+        fake.refuse_next(opcode, client.NoNode.code)
+    async with fake.connect(follow_members=True) as zk:
+        await until_quiet()
+        assert await zk.exists("/") is not None
 
 
 def test_where_clients_reach_the_members_stands_in_the_configuration():
@@ -345,6 +378,40 @@ async def test_no_request_is_taken_after_the_end_began(fake):
         nursery.start_soon(late, zk)
         fake.mute = {OpCode.CLOSE_SESSION}
     assert fake.tree.names("/") == []
+
+
+async def test_the_end_waits_for_a_connection_for_earlier_requests_but_takes_no_later_ones(fake):
+    async def late(zk):
+        await until_quiet()
+        with pytest.raises(client.ClientClosed):
+            async with zk.batch() as batch:
+                batch.create("/late")
+
+    async with trio.open_nursery() as nursery, fake.connect(close_timeout=5) as zk:
+        leave(fake, 1)
+        await until_quiet()
+        nursery.start_soon(zk.create, "/early")
+        await until_quiet()
+        nursery.start_soon(late, zk)
+    assert fake.tree.names("/") == ["early"]
+
+
+async def test_no_read_of_a_thread_is_sent_while_the_end_waits_for_replies(fake):
+    async def late(zk):
+        await until_quiet()
+        assert not zk._calls.loop.post_now(Pending(OpCode.SYNC, SyncRequest("/")))
+
+    fake.mute = {OpCode.EXISTS}
+    async with trio.open_nursery() as nursery, fake.connect() as zk:
+        with trio.move_on_after(1):
+            await zk.exists("/")
+        nursery.start_soon(late, zk)
+
+
+async def test_all_steps_of_the_end_share_its_time_limit(fake, zk):
+    fake.mute = {OpCode.CLOSE_SESSION}
+    await zk._calls.loop.close(finish=partial(trio.sleep, 0.75))
+    assert trio.current_time() == pytest.approx(1)
 
 
 # Elsewhere.

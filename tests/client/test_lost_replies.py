@@ -91,6 +91,13 @@ async def test_what_is_said_of_a_write_is_true(fake, zk, lose, name):
     await judge(fake, zk, lose, name)
 
 
+async def test_put_many_does_not_repeat_a_write_that_was_applied(fake, zk):
+    fake.tree.put("/new", b"")
+    fake.drop_reply(CREATE)
+    await zk.put_many({"/new/a": b"1"})
+    assert fake.tree["/new/a"].version == 0
+
+
 # Beside others.
 def interfere(fake, theirs):
     fake.tree.delete("/a") if theirs is None else fake.tree.put("/a", theirs)
@@ -295,6 +302,14 @@ async def test_what_is_known_of_it_leaves_no_doubt_for_the_next_time(fake, zk):
         await make(zk, outcomes)
         await zk.delete("/e")
     assert outcomes == [None, EXISTS] * 4
+
+
+async def test_a_doubt_about_one_znode_does_not_spread_to_another(fake, zk):
+    zk.session.doubts["/other"] += 1
+    await zk.create("/e", ephemeral=True)
+    await zk.delete("/e")
+    fake.drop_reply(OpCode.CREATE2)
+    assert await zk.create("/e", ephemeral=True) == "/e"
 
 
 # Where the connection or the session is gone.

@@ -46,6 +46,20 @@ async def test_delete_recursive_takes_all_and_does_not_mind_nothing(fake, zk):
         assert fake.tree.names("/") == []
 
 
+async def test_delete_recursive_does_not_mind_another_client_that_is_quicker(fake, zk):
+    await zk.create("/a/b", makepath=True)
+    fake.before(OpCode.GET_CHILDREN2, lambda: [fake.tree.delete(each) for each in ("/a/b", "/a")])
+    await zk.delete("/a", recursive=True)
+    assert "/a" not in fake.tree
+
+
+@pytest.mark.parametrize("refusal", [client.ThrottledOp, client.NotReadOnly])
+async def test_a_recipe_asks_again_when_a_server_refuses_for_the_moment(fake, zk, refusal):
+    fake.refuse_next(OpCode.SYNC, refusal.code)
+    await zk.barrier("/open").wait()
+    assert fake.requests[OpCode.SYNC] == 2
+
+
 async def test_of_many_znodes_each_is_put_that_can_be(fake, zk):
     await zk.create("/a", b"1")
     await zk.create("/mine", ephemeral=True)

@@ -136,14 +136,16 @@ async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_s
 
 
 async def test_a_login_refuses_a_server_that_does_not_know_the_password():
-    tokens = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"]
+    tokens, sent = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"], []
 
     class GuessingServer:
         async def ask_first(self, opcode, request):
+            sent.append(request.token)
             return Reply(1, 0, 0, jute.encode(SaslReply(tokens.pop(0))))
 
     with pytest.raises(client.AuthFailed, match="does not know the password"):
-        await log_in(GuessingServer(), b"ann:secret")
+        await log_in(GuessingServer(), b"ann:with:colons")
+    assert b'username="ann",' in sent[-1]
 
 
 async def test_a_connection_that_has_lasted_resets_the_backoff():
@@ -316,6 +318,7 @@ async def test_a_lock_goes_on_as_soon_as_its_session_is_no_longer_inherited(zk, 
     zk.session.is_inherited = True
     nursery.start_soon(is_waited_for, zk.lock("/x"), 60)
     await until_quiet()
+    assert await zk.exists("/x") is None
     zk._calls.loop.own(zk.session)
     await until_quiet()
     assert await zk.exists("/x") is not None
@@ -628,6 +631,8 @@ async def test_a_read_without_a_task_is_not_sent_past_instruments_or_after_the_c
         assert (post(zk), post(observed)) == (True, False)
     zk._calls.loop._fail(client.AuthFailed())
     assert not post(zk)
+    with pytest.raises(client.AuthFailed):  # nor is a batch
+        await zk._calls.exchange_all([Pending(OpCode.SYNC, SyncRequest("/"))])
 
 
 async def test_a_shortened_timeout_is_logged_once_for_each_session(fake, caplog):
@@ -766,9 +771,10 @@ async def test_the_limit_0_closes_a_semaphore(zk):
 
 async def test_a_timedelta_as_the_limit_of_a_wait_keeps_its_fraction(zk, other):
     async with other.lock("/x"):
-        with pytest.raises(trio.WouldBlock, match=r"1\.5 s have passed"):
-            async with zk.lock("/x", wait=timedelta(seconds=1.5)):
-                pass
+        for seconds in (1.5, 1):  # one second is a limit, although 1 equals True
+            with pytest.raises(trio.WouldBlock, match=f"{seconds} s have passed"):
+                async with zk.lock("/x", wait=timedelta(seconds=seconds)):
+                    pass
 
 
 def test_a_marker_is_a_uuid_of_version_4():
@@ -794,6 +800,9 @@ async def test_of_two_connections_that_open_together_one_is_closed(autojump_cloc
     opened, closed = [], []
     await ServerList((("a", 1), ("b", 2)), open_stream).reach()
     assert (len(opened), len(closed)) == (2, 1)
+    with trio.move_on_after(0.1):  # and so is one that opens after its search was cancelled
+        await ServerList((("a", 1),), open_stream).reach()
+    assert (len(opened), len(closed)) == (3, 2)
 
 
 async def test_a_proof_from_before_the_question_does_not_answer_it(fake, zk):

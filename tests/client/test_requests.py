@@ -52,6 +52,10 @@ async def test_a_cancelled_request_does_not_disturb_the_next(fake, zk):
         scope.cancel()
         await zk.create("/never")  # is not even sent
     with trio.CancelScope() as scope:
+        scope.cancel()
+        async with zk.batch() as batch:
+            batch.create("/never")
+    with trio.CancelScope() as scope:
         fake.before(OpCode.CREATE2, scope.cancel)
         await zk.create("/a", b"1")
     assert scope.cancelled_caught
@@ -65,6 +69,15 @@ async def test_a_reply_out_of_turn_breaks_the_connection_and_nothing_else(fake, 
     await trio.sleep(0.1)
     assert await zk.exists("/") is not None
     assert fake.requests[OpCode.CREATE_SESSION] == 2
+
+
+async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(attached):
+    connection, theirs = attached
+    connection.post(first := Pending(OpCode.SYNC, SyncRequest("/")))
+    await theirs.send_all(encode_reply(2, 7, 0))
+    await connection.run()
+    assert "not its turn" in connection.lost
+    assert first.error != 0
 
 
 # As they are seen.
@@ -165,6 +178,21 @@ async def test_a_lost_request_came_after_what_was_answered_but_for_pings(attache
         _ = lost.reply
     assert answered.reply.zxid == caught.value.zxid == 7
     assert connection.zxid == 8
+
+
+async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(attached, nursery):
+    """The reply to a credential has no zxid, and changes nothing."""
+    connection, theirs = attached
+    nursery.start_soon(connection.run)
+    connection.post_ping()
+    connection.post_auth("digest", b"ann:secret")
+    assert [each.operation for each in connection.unanswered()] == ["auth"]
+    await theirs.send_all(encode_reply(Xid.PING, 8, 0) + encode_reply(Xid.AUTH, 0, 0))
+    await wait_all_tasks_blocked()
+    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1), then=pytest.fail))
+    await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert lost.loss.zxid == 8
 
 
 async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
@@ -325,3 +353,25 @@ async def test_a_slow_request_is_waited_for_while_pings_are_answered(fake):
         with trio.move_on_after(60):
             await zk.exists("/")
         assert len(fake.dialled) == 1
+
+
+async def test_a_server_that_answers_no_credential_is_given_up_whatever_the_timeout(attached):
+    connection, _theirs = attached
+    connection.session.proofs.timeout = 600
+    connection.post_auth("digest", b"ann:secret")
+    with trio.fail_after(6):
+        await connection.run()
+
+
+@pytest.mark.parametrize("is_ping_first", [False, True], ids=["they stop", "they are later ones"])
+async def test_replies_excuse_an_overdue_ping_only_while_earlier_ones_arrive(
+    attached, is_ping_first
+):
+    connection, _theirs = attached
+    posts = [lambda: connection.post(Pending(OpCode.SYNC, SyncRequest("/"))), connection.post_ping]
+    for post in reversed(posts) if is_ping_first else posts:
+        post()
+        await trio.sleep(3)
+    if is_ping_first:
+        connection.heard_at = trio.current_time()
+    assert connection._is_overdue(patience=2)

@@ -169,6 +169,12 @@ async def test_requests_that_prove_nothing_do_not_replace_pings(fake, zk):
             held.check()
 
 
+async def test_a_hold_is_proved_by_sync_beside_one_that_needs_only_pings(zk):
+    async with zk.lock("/a", prove="ping"), zk.lock("/b", prove="sync") as held:
+        await trio.sleep(30)
+        held.check()
+
+
 @attrs.define(eq=False)
 class Rest:
     prove: Prove

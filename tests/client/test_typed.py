@@ -64,10 +64,17 @@ async def test_of_an_ephemeral_znode_the_outcome_may_be_unknown_but_is_not_guess
     await service.create(Service("a", 1), ephemeral=True)
     assert await service.update(more) == Service("a", 2)
     fake.drop_request(OpCode.MULTI)
-    assert await service.update(more) == Service("a", 3)
+    assert await service.update(more) == (await service.get()).value == Service("a", 3)
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(PATH, b'{"host":"b","port":7}'))
+    assert await service.update(more) == Service("b", 8)
     fake.drop_reply(OpCode.MULTI)
     with pytest.raises(client.OutcomeUnknown):
         await service.update(more)
+
+
+async def test_an_idempotent_create_outlives_a_lost_reply(fake, service):
+    fake.drop_reply(OpCode.CREATE2)
+    assert (await service.create(Service("a"), idempotent=True)).version == 0
 
 
 async def test_wrong_data_and_wrong_objects_are_refused_with_all_that_is_wrong(fake, zk, service):
@@ -196,6 +203,7 @@ async def test_another_format_and_further_types_have_functions_of_their_own(fake
     fake.tree.put(PATH, b"{")
     async with zk.config(PATH, Job, codec=backwards) as states:
         assert (await anext(states)).problems[0].startswith("not backwards JSON")
+    assert (await anext(job.watch())).problems[0].startswith("not backwards JSON")
 
 
 def test_a_converter_stays_strict_when_it_gets_another_hook():

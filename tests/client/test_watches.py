@@ -270,6 +270,27 @@ async def test_states_and_events_of_one_znode_do_not_disturb_each_other(fake, zk
         assert all(not each.watched(WatcherType.PERSISTENT) for each in fake.connections)
 
 
+@pytest.mark.parametrize(("stays", "leaves"), [("events", "events"), ("watch_children", "watch")])
+async def test_closing_one_iterator_leaves_another_of_that_znode_its_watch(fake, zk, stays, leaves):
+    async with getattr(zk, stays)("/a") as staying:
+        await anext(staying)
+        async with getattr(zk, leaves)("/a") as leaving:
+            await anext(leaving)
+        await trio.sleep(2)
+        grow(fake, "/a")
+        assert not await says_nothing(staying)
+
+
+async def test_one_time_watches_of_a_tree_are_set_again_after_the_program_removes_one(fake, zk):
+    fake.unknown = {OpCode.ADD_WATCH}
+    grow(fake, "/a", "/a/b")
+    async with zk.watch_tree("/a") as states:
+        await anext(states)
+        await zk.remove_watches("/a/b")
+        fake.tree.put("/a/b", b"new")
+        assert (await anext(states))["/b"].data == b"new"
+
+
 async def test_a_cancelled_question_for_a_watch_leaves_nobody_without_one(fake, zk):
     async with zk.watch("/a") as states, zk.events("/a") as events:
         fake.mute = {OpCode.ADD_WATCH}
@@ -342,6 +363,11 @@ async def test_a_single_znode_is_filled_too(fake, zk):
             grow(fake, "/a")
         assert await anext(events) == client.Resynced(gap=True)
         assert await told(events, 2) == "(set /a) (children /a)"
+        grow(fake, "/a/c")
+        assert await told(events, 1) == "children /a"
+        fake.cut()  # before it has read the znode again
+        assert await anext(events) == client.Resynced(gap=True)
+        assert await says_nothing(events)
 
 
 async def test_servers_without_persistent_watches_have_no_events(fake, zk):

@@ -49,6 +49,22 @@ def test_a_read_whose_reply_is_lost_is_repeated(servers, zk):
     assert zk.get("/read").data == b"1"
 
 
+def test_a_read_that_meets_a_moved_session_runs_on_the_next_connection(servers, zk):
+    servers.refuse_next(client.SessionMoved.code)
+    assert zk.exists(path="/none") is None
+
+
+def test_the_reply_to_a_cancelled_read_is_ignored(zk):
+    batch, told = zk._target.batch(), SimpleQueue()
+    batch.is_used = True
+    how = {"answer": batch.exists("/none"), "post": zk._target._calls.loop.post_now}
+    errand = ReadErrand(zk._thread, pytest.fail, told.put, ThreadAsker(None), **how)
+    zk._thread.ask(lambda: (errand._begin(), errand.stop()))
+    zk.sync()
+    assert is_abandoned(told.get_nowait())
+    assert told.empty()
+
+
 def test_a_read_without_a_reply_ends_at_the_time_limit_and_says_what_it_was(servers, zk):
     servers.ignore_next_request(opcode=OpCode.EXISTS)
     with pytest.raises(TimeoutError, match="a server to answer exists /a"), blocking.fail_after(0):
@@ -117,6 +133,26 @@ def test_a_callback_does_not_begin_with_a_hold_that_has_ended(zk, ended, kind):
     if (running := inside.run(given.append, (ended,))) is not None:
         asyncio.run(running)
     assert (given, type(inside.body._end.error)) == ([], client.LockLost)
+
+
+def test_a_block_of_asyncio_does_not_begin_with_a_hold_that_has_ended(ended):
+    with pytest.raises(client.LockLost):
+        asyncio.run(client.asyncio.entered(nullcontext(ended)).__aenter__())
+
+
+def test_each_hold_of_lock_all_tells_of_the_loss(servers, zk):
+    called = threading.Event()
+    with pytest.raises(client.LockLost), zk.lock_all(["/a", "/b"]) as (_, last):
+        last.on_lost(called.set)
+        servers.expire(zk.session.id)
+        list(zk.watch("/none"))
+    assert called.wait(60)
+
+
+def test_a_callback_that_is_given_by_keyword_runs_in_the_calling_thread(zk):
+    ran_in = []
+    zk.put_many({"/a": b""}, progress=lambda *_: ran_in.append(threading.current_thread()))
+    assert ran_in == [threading.current_thread()]
 
 
 def test_any_lost_hold_among_the_values_of_a_block_keeps_its_body_from_beginning(zk, ended):
@@ -305,6 +341,18 @@ def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
     sharing = Sharing(client.ClientConfig("one:1"))
     with sharing._opening, blocking.fail_after(0), pytest.raises(TimeoutError, match="one:1"):
         sharing._open()
+
+
+def test_a_shared_client_passes_options_on_and_is_not_closed_while_it_has_a_hold(servers):
+    zk = shared.SharedClient(client.ClientConfig("one:1"))
+    zk._connect = partial(servers._target.connect, session_timeout=40)
+    with pytest.raises(ValueError, match="attempts must be 1 at least"):
+        zk.queue("/jobs", attempts=0).put(b"")
+    with zk.lock("/lock") as held:
+        zk.close()
+        held.check()
+    zk.close()
+    assert zk.state is client.State.CLOSED
 
 
 def test_a_shared_client_tries_again_after_a_connect_that_failed():
