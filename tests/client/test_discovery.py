@@ -1,5 +1,7 @@
 """Instances of a service: which are picked, and which are not."""
 
+from contextlib import ExitStack
+
 import pytest
 import trio
 
@@ -47,6 +49,16 @@ async def test_the_least_used_is_picked(fake, zk):
             assert {first.name, second.name} == {"a", "b"}
         with service.using() as first:
             assert first.name not in picked(service)
+
+
+async def test_uses_and_keys_are_shared_out_by_weight(fake, zk):
+    put(fake, "a")
+    put(fake, "b", weight=3)
+    async with zk.discover("/svc", "least_used") as service:
+        with ExitStack() as uses:
+            assert [uses.enter_context(service.using()).name for _ in range(8)].count("a") == 2
+    async with zk.discover("/svc", "sticky") as service:
+        assert 200 < picked(service, 1000)["a"] < 300
 
 
 async def test_a_key_sticks_to_its_instance_and_moves_only_when_that_goes(fake, zk):
@@ -140,6 +152,23 @@ async def test_a_doubtful_instance_is_better_than_none_and_a_new_one_is_not_doub
         put(fake, "bad", "good")
         await until_quiet()
         assert "bad" in picked(service)
+
+
+async def test_an_ejected_instance_goes_before_a_draining_one_and_a_success_restores_it(fake, zk):
+    put(fake, "bad")
+    put(fake, "leaving", draining=True)
+    async with zk.discover("/svc", eject_after=1) as service:
+        fail(service, 1)
+        service.succeeded(bad := service.pick())
+        assert (bad.name, service.is_ejected(bad)) == ("bad", False)
+
+
+async def test_the_outcome_of_an_instance_that_has_gone_is_ignored(zk):
+    gone = client.Instance("gone:80", name="gone")
+    async with zk.discover("/svc", eject_after=1) as service:
+        service.succeeded(gone)
+        service.failed(gone)
+        assert not service.is_ejected(gone)
 
 
 async def test_without_an_instance_there_is_none_to_pick_but_one_may_be_waited_for(fake, zk):

@@ -4,6 +4,7 @@ import json
 import os
 import random
 import time
+from contextlib import suppress
 from functools import partial
 
 import attrs
@@ -252,7 +253,86 @@ async def test_a_transaction_with_a_new_highest_token_commits(zk):
     assert await zk.exists("/order-6")
 
 
+async def test_a_stored_fence_reads_again_when_the_outcome_of_its_write_is_unknown(fake, zk):
+    await zk.fence("/f").admit(5)
+    fake.drop_reply(OpCode.SET_DATA, then=partial(fake.tree.put, "/f", b"9"))
+    with pytest.raises(client.StaleToken):
+        await zk.fence("/f").admit(6)
+
+
+async def test_a_transaction_with_a_known_token_fails_once_a_higher_one_is_admitted(zk):
+    await zk.fence("/f").admit(5)
+    with pytest.raises(client.BadVersion):
+        async with zk.transaction() as order:
+            await zk.fence("/f").admit(5, order)
+            order.create("/order")
+            await zk.fence("/f").admit(6)
+
+
+async def test_no_body_begins_in_a_task_that_is_cancelled_as_it_leaves_the_door(fake, zk):
+    with trio.CancelScope() as taking:
+        fake.before(OpCode.DELETE, taking.cancel)
+        async with zk.semaphore("/x", 1):
+            pytest.fail("it was cancelled before")
+    assert fake.tree.names("/x/permits") == []
+
+
+async def test_an_upgrade_whose_reply_was_lost_tells_its_znode_from_its_aliases(fake, zk):
+    async with zk.read_lock("/x") as reading:
+        fake.drop_reply(OpCode.MULTI)
+        assert not await is_waited_for(reading.upgrade(), 5)
+    assert fake.tree.names("/x") == []
+
+
+async def test_an_heir_deletes_a_lock_that_was_under_way_and_none_of_its_own(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = killed.export_session()
+        await killed.create("/x")
+        fake.defer_request(OpCode.MULTI)
+        fake.down = {-1}
+        assert await is_waited_for(killed.lock("/x"))
+    fake.down = set()
+    async with fake.connect(session=exported) as heir, heir.lock("/y"):
+        fake.drop_reply(OpCode.DELETE)
+        await trio.sleep(100)
+        await heir.sync()
+        assert fake.tree.names("/x") == []
+
+
 # Leases.
+
+
+async def test_a_term_counts_from_when_its_beginning_was_sent(fake, sleeper, suspensions):
+    fake.before(OpCode.MULTI, partial(suspensions.append, 15))
+    async with sleeper.lease("/x", 60) as lease:
+        assert lease.seconds_left() < 45
+
+
+async def test_a_beginning_that_is_still_under_way_is_not_sent_again(fake, zk):
+    fake.defer_request(OpCode.MULTI)
+    async with zk.lease("/x", 60):
+        assert fake.requests[OpCode.MULTI] == 1
+
+
+async def test_a_renewal_that_meets_an_earlier_attempt_is_repeated(fake, zk):
+    async with zk.lease("/x", 60) as lease:
+        ours = fake.tree["/x/lease_holder"].data
+        fake.before(OpCode.MULTI, partial(fake.tree.put, "/x/lease_holder", ours))
+        await trio.sleep(21)
+        assert lease.seconds_left() > 50
+
+
+@pytest.mark.parametrize("seconds", [0, 21], ids=["release", "renewal"])
+async def test_a_holder_leaves_the_znode_that_kazoo_has_just_put_in_its_place(fake, zk, seconds):
+    def kazoo_takes_it():
+        fake.tree.delete("/x/lease_holder")
+        fake.tree.put("/x/lease_holder", b"kazoo's")
+
+    with suppress(client.LockLost):
+        async with zk.lease("/x", 60):
+            fake.before(OpCode.MULTI, kazoo_takes_it)
+            await trio.sleep(seconds)
+    assert fake.tree["/x/lease_holder"].data == b"kazoo's"
 
 
 async def test_a_renewal_counts_from_when_it_was_sent(fake, sleeper, suspensions):
@@ -381,6 +461,15 @@ async def test_a_kept_znode_goes_though_its_first_write_was_cancelled(fake, zk):
     assert (writing.cancelled_caught, fake.tree.get("/x")) == (True, None)
 
 
+async def test_a_kept_znode_stays_when_another_writes_behind_a_cancelled_write(fake, zk):
+    with trio.CancelScope() as writing:
+        async with zk.keep("/x") as kept:
+            fake.before(OpCode.SET_DATA, writing.cancel)
+            fake.before(OpCode.SYNC, partial(fake.tree.put, "/x", b"theirs"))
+            await kept.update(b"last")
+    assert fake.tree["/x"].data == b"theirs"
+
+
 # Elections, barriers and queues.
 
 
@@ -406,6 +495,43 @@ async def test_after_a_lost_message_a_barrier_says_who_has_closed_or_opened_it(f
     assert await zk.barrier("/b").close() is False
     fake.drop_reply(OpCode.DELETE)
     assert await zk.barrier("/b").open() is True
+
+
+async def test_a_barrier_goes_by_writes_that_its_server_has_yet_to_apply(fake, zk):
+    fake.before(OpCode.SYNC, partial(fake.tree.put, "/a", b""))
+    assert await zk.barrier("/a").is_closed()
+    fake.defer_request(OpCode.CREATE2)
+    gate = zk.barrier("/b")
+    assert [await gate.close(), await gate.open(), await gate.is_closed()] == [True, True, False]
+
+
+async def test_a_barrier_opens_though_its_znode_is_rewritten_just_before(fake, zk):
+    async with zk.barrier("/b").closed():
+        fake.before(OpCode.DELETE, partial(fake.tree.put, "/b", fake.tree["/b"].data))
+    assert "/b" not in fake.tree
+
+
+async def test_a_leader_writes_all_its_znodes_and_goes_on_watching_them(fake, zk):
+    with trio.fail_after(1), pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lead("/e", b"old") as term:
+            await until_quiet()
+            await term.update(b"new")
+            await until_quiet()
+            published = [znode.data for _path, znode in fake.tree.items("/e")[1:]]
+            fake.tree.delete(f"/e/{contenders(fake, '/e')[0]}")
+            await trio.sleep_forever()
+    assert published == [b"new"] * 4
+
+
+async def test_work_that_meets_another_client_that_is_closed_is_run_again(zk):
+    errors = [client.ClientClosed("another client")]
+
+    async def work(_term):
+        if errors:
+            raise errors.pop()
+        return "done"
+
+    assert await zk.run_leader("/svc", work, restart=client.Backoff()) == "done"
 
 
 async def test_a_round_has_only_the_first_of_more_members_than_it_needs(fake, zk):
@@ -544,6 +670,22 @@ async def test_a_claim_whose_reply_was_lost_has_its_token(fake, zk):
         assert (claim.token, claim.attempt) == (fake.tree[f"/q/taken/{name}"].czxid, 1)
 
 
+async def test_no_claim_begins_on_a_proof_from_before_a_suspension(fake, sleeper, suspensions):
+    await sleeper.queue("/q").put(b"")
+    fake.before(OpCode.MULTI, partial(suspensions.append, 100))
+    async with sleeper.queue("/q").claim() as claim:
+        assert claim.seconds_left() > 0
+
+
+async def test_producers_that_open_a_bucket_at_once_all_put_their_entries(zk):
+    queue = zk.queue("/q", bucket_entries=1)
+    await queue.put(b"")
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(queue.put, b"")
+    assert await queue.size() == 4
+
+
 def test_a_guard_remembers_only_the_latest_sessions_of_go():
     guard = strays.GoGuard(0)
     for session in (*range(100), 70):
@@ -569,6 +711,58 @@ async def test_a_change_returns_the_value_of_the_attempt_that_was_applied(
     fake.drop_request(OpCode.MULTI, then=partial(fake.tree.put, "/n", b"10"))
     fake.before(OpCode.MULTI, partial(fake.tree.put, f"/n/op-{marker}", b"1"))
     assert await add_one(zk) == 2
+
+
+async def test_an_attempt_that_arrives_just_after_the_look_for_it_counts_once(
+    fake, zk, monkeypatch
+):
+    def arrive():
+        fake.tree.put(f"/n/op-{new_marker()}", b"1")
+        fake.tree.put("/n", b"2")
+
+    monkeypatch.setattr(os, "urandom", bytes)  # every marker is the same
+    await zk.create("/n", b"1")
+    fake.drop_request(OpCode.MULTI)
+    fake.before(OpCode.EXISTS, arrive)
+    assert (await zk.counter("/n").add(1), fake.tree["/n"].data) == (2, b"2")
+
+
+async def test_a_counter_that_is_deleted_just_before_a_change_begins_anew(fake, zk):
+    await zk.create("/n", b"5")
+    fake.before(OpCode.MULTI, partial(fake.tree.delete, "/n"))
+    assert await zk.counter("/n").add(1) == 1
+
+
+async def test_a_member_is_not_registered_once_its_session_has_ended(fake, zk):
+    async with zk.member("/group") as me:
+        fake.expire(zk.session.id)
+        zk.session.end("it has expired")  # the client has just heard of it
+        assert not me.is_registered
+
+
+async def test_a_member_whose_check_fails_leaves_the_znode_that_has_just_replaced_its_own(fake, zk):
+    async def check():
+        return trio.current_time() < began + 1
+
+    def replace():
+        fake.tree.delete("/group/me")
+        fake.tree.put("/group/me", b"", STRANGER)
+
+    began = trio.current_time()
+    async with zk.member("/group", name="me", check=check, check_seconds=2) as me:
+        await me.registered()
+        await me.update(b"busy")
+        fake.before(OpCode.DELETE, replace)
+        await trio.sleep(3)
+    assert fake.tree["/group/me"].owner == STRANGER
+
+
+async def test_a_program_may_edit_the_members_that_it_was_given(fake, zk):
+    await zk.create("/group")
+    async with zk.members("/group") as groups:
+        (await anext(groups))["a"] = b""
+        fake.tree.put("/group/a", b"")
+        assert await anext(groups) == {"a": b""}
 
 
 async def test_an_update_during_the_write_of_another_is_written_too(fake, zk):

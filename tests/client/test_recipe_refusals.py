@@ -89,6 +89,15 @@ async def test_a_round_has_1_to_1000_members(zk, count):
     assert await is_waited_for(zk.double_barrier("/b", 1000))
 
 
+async def test_a_lock_is_released_though_its_queue_can_no_longer_be_listed(fake, zk):
+    async with zk.lock("/x"):
+        for _ in ("the patrol", "the release"):
+            fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
+        fake.tree.put("/x/other", b"")
+        await until_quiet()
+    assert fake.tree.names("/x") == ["other"]
+
+
 # Semaphores.
 
 
@@ -96,6 +105,21 @@ async def test_a_semaphore_refuses_the_path_of_curators(zk, other):
     async with other.semaphore("/s", 2, layout="curator"):
         with pytest.raises(ValueError, match='pass layout="curator"'):
             await is_taken(zk.semaphore("/s", 2))
+
+
+@pytest.mark.parametrize(
+    ("waiter", "error", "why"),
+    [
+        (f"/s/door/{0:032x}-{0:016x}-", trio.WouldBlock, "/s has no permit left"),
+        ("/s-__lock__/a__lock__", ValueError, 'pass layout="kazoo"'),
+    ],
+    ids=["ours", "kazoo"],
+)
+async def test_a_try_takes_no_permit_while_another_client_waits_at_a_door(zk, waiter, error, why):
+    await zk.create(waiter, sequence=True, makepath=True)
+    with pytest.raises(error, match=why):
+        async with zk.semaphore("/s", 2, wait=False):
+            pass
 
 
 async def test_a_semaphore_leaves_foreign_data_and_uses_its_own_limit(fake, zk, other):
@@ -231,3 +255,52 @@ async def test_an_entry_dies_once_though_a_message_is_lost(fake, queue, drop):
     getattr(fake, drop)(OpCode.MULTI)
     assert await is_waited_for(queue.claim(), 5)
     assert (await queue.size(), [each.data for each in await queue.dead()]) == (0, [b"first"])
+
+
+async def test_a_claim_counts_the_attempt_that_came_just_before_it(fake, queue):
+    def claim_and_give_back():
+        fake.tree.put(f"/q/taken/{name}", b"")
+        fake.tree.put(f"{BUCKET}/{name}", b"first")
+        fake.tree.delete(f"/q/taken/{name}")
+
+    (name,) = fake.tree.names(BUCKET)
+    fake.before(OpCode.MULTI, claim_and_give_back)
+    async with queue.claim(wait=5) as claim:
+        assert claim.attempt == 2
+
+
+async def test_an_end_that_is_still_under_way_is_not_sent_again(fake, queue):
+    async with queue.claim():
+        fake.defer_request(OpCode.MULTI)
+        multis = fake.requests[OpCode.MULTI]
+    assert (await queue.size(), fake.requests[OpCode.MULTI]) == (0, multis + 1)
+
+
+async def test_a_result_that_exists_is_not_taken_for_an_earlier_attempt(zk, queue):
+    await zk.create("/result")
+    with pytest.raises(client.NodeExists):
+        async with queue.claim() as claim, claim.finish() as both:
+            both.create("/result")
+    assert await queue.size() == 1
+
+
+async def test_a_finish_that_was_begun_in_the_block_is_refused_after_it(queue):
+    async with queue.claim() as claim:
+        late = claim.finish()
+    with pytest.raises(client.LockLost):
+        await late.commit()
+
+
+async def test_the_error_of_a_last_attempt_is_raised_though_the_entry_cannot_die(fake, zk, queue):
+    with pytest.raises(ZeroDivisionError):
+        async with zk.queue("/q", attempts=1).claim():
+            fake.refuse_next(OpCode.MULTI, client.NoAuth.code)
+            raise ZeroDivisionError
+    assert await queue.size() == 1
+
+
+async def test_an_empty_bucket_stays_when_an_entry_arrives_just_before_its_delete(fake, zk, queue):
+    old = await zk.create("/q/entries/0000000000")
+    fake.before(OpCode.DELETE, partial(fake.tree.put, f"{old}/late-0000000000", b""))
+    async with queue.claim(wait=False):
+        assert await queue.size() == 2

@@ -189,6 +189,27 @@ async def test_a_contender_that_has_just_lost_its_znodes_deletes_no_stray(fake, 
     assert late.path in fake.tree
 
 
+async def test_no_znode_is_deleted_that_has_just_come_to_the_head_of_the_queue(fake, zk, other):
+    """It may be a released client's with the layout "zk", which has the lock by now."""
+    head = await other.create("/x/_c_curator-lock-", sequence=True, makepath=True)
+    second = await GoLock(other, LIKE_A_UUID).join()
+    fake.before(OpCode.MULTI, list)  # the contender joins
+    fake.before(OpCode.MULTI, lambda: fake.tree.delete(head))
+    assert await is_waited_for(zk.lock("/x"))
+    assert second.path in fake.tree
+
+
+async def test_an_old_guard_stays_when_it_is_renewed_just_before_its_delete(fake, zk, other):
+    async with zk.lock("/x"):
+        assert not await GoLock(other).lock()
+    fake.tree.pass_time(3600)
+    guard = f"/x/{GUARD}"
+    fake.before(OpCode.MULTI, list)  # the contender joins
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(guard, fake.tree[guard].data))
+    assert not await is_taken(zk.lock("/x", wait=False))
+    assert guard in fake.tree
+
+
 async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, zk, other):
     holder = GoLock(other)
     assert await holder.lock()

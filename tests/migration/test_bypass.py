@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import trio
+from trio.testing import memory_stream_pair
 
 from coord.migration import bypass
 from coord.migration.bypass import ASKED_EVERY_S, Bypassers, Census, connections_in, take_census
@@ -41,7 +42,8 @@ async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_cloc
         return answers.pop(0)
 
     refusal, said = "cons is not executed because it is not in the whitelist.\n", []
-    answers = ["\n", "\n", refusal, refusal, "\n", CONS, CONS, "\n"]
+    only_own, replaced = CONS.splitlines(keepends=True)[3], CONS.replace("0x1a", "0x2a")
+    answers = ["\n", "\n", refusal, refusal, "\n", CONS, CONS, replaced, only_own]
     monkeypatch.setattr(bypass.names, "look_up", look_up)
     monkeypatch.setattr(bypass, "_cons", cons)
     own = SimpleNamespace(session=SimpleNamespace(id=0x1D))
@@ -53,5 +55,31 @@ async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_cloc
         "no list of clients from 127.0.0.1",
         nobody,
         "writing past the relay",
+        "writing past the relay",
         nobody,
     ]
+
+
+async def test_a_census_outlasts_an_unknown_name_and_a_list_that_trickles_and_never_ends(
+    monkeypatch, autojump_clock, nursery
+):
+    async def look_up(host):
+        if host == "unknown":
+            raise OSError
+        return [host]
+
+    async def trickle(server):
+        for line in CONS.splitlines(keepends=True):
+            await server.send_all(line.encode())
+            await trio.sleep(0.1)
+
+    async def open_any(_host, _port):
+        ours, server = memory_stream_pair()
+        nursery.start_soon(trickle, server)
+        return ours
+
+    monkeypatch.setattr(bypass.names, "look_up", look_up)
+    monkeypatch.setattr(bypass, "open_any", open_any)
+    with trio.fail_after(bypass.ANSWERED_S + 1):
+        found = await take_census([("127.0.0.1", 1), ("unknown", 1)])
+    assert (len(found.connections), found.silent) == (4, ("unknown:1",))

@@ -8,13 +8,16 @@ from typing import Any
 import pytest
 import trio
 
-from coord.client import Acl, Id, NoAuth, NodeExists, Permission, testing
+from coord.client import Acl, Id, NoAuth, NodeExists, Permission, QuotaExceeded, testing
 from coord.client.connection import Pending
 from coord.client.testing import Ensemble
 from coord.migration.copy import FEW, Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.migration.switch import Bypassed, NotYet, Switch
+from coord.state.passwords import digest_id
 from coord.wire.connection import Reply
+from coord.wire.numbers import OpCode
+from tests.client.fake import fake_ensemble
 from tests.migration.test_hashing import with_super_user
 
 __all__ = ["with_super_user"]
@@ -35,6 +38,23 @@ async def test_who_may_not_place_znodes_hears_so_before_any_is_read(servers: Ens
     async with servers.connect() as zk:
         with pytest.raises(NoAuth):
             await Copy(zk, zk, lambda _done, _total: None).check_target()
+
+
+async def test_a_refusal_of_the_target_ends_the_copy(servers):
+    async with servers.connect() as zk:
+        with pytest.raises(NoAuth):
+            await Copy(zk, zk, lambda *_: None).look()
+
+
+async def test_hidden_children_and_masked_passwords_are_found(servers):
+    secret = Acl(Permission.ALL, Id("digest", digest_id(b"a:b")))
+    async with servers.connect() as zk:
+        await zk.create("/masked", acl=[*READ_ONLY, secret])
+        await zk.create("/parent")
+        await zk.create("/parent/child", acl=[secret])
+        copy = Copy(zk, SimpleNamespace(_requests=Taking()), lambda *_: None)
+        await copy.look()
+        assert copy.hidden() == ["/masked", "/parent"]
 
 
 async def test_who_comes_close_waits_for_a_source_that_is_slow(servers: Ensemble) -> None:
@@ -96,6 +116,34 @@ async def test_a_changed_acl_is_copied_if_the_relay_names_it(sides):
     assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
 
 
+async def test_an_acl_that_changes_past_the_relay_is_found_by_the_scan(sides):
+    await sides.source.set_acls("/a", READ_ONLY)
+    await sides.copy.look()
+    assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
+
+
+async def test_a_znode_that_an_ephemeral_one_replaces_leaves_the_target(sides):
+    async with sides.source.transaction() as both:
+        both.delete("/a")
+        both.create("/a", ephemeral=True)
+    await sides.copy.catch_up()
+    assert await sides.target.exists("/a") is None
+
+
+async def test_the_count_of_creates_goes_on_where_cversion_turns_negative(sides):
+    znode = sides.copy.znodes["/a"]
+    busy = znode._replace(stat=znode.stat._replace(cversion=-(1 << 31)))
+    assert sides.copy._placed("/a", busy, is_null=False).creates == 1 << 30
+
+
+async def test_a_request_that_is_lost_is_sent_again(sides):
+    async with fake_ensemble() as fake, fake.connect() as target:
+        await target.create("/a")
+        fake.drop_request(OpCode.DELETE)
+        await Copy(sides.source, target, lambda *_: None)._delete(["/a"])
+        assert "/a" not in fake.tree
+
+
 async def test_an_acl_that_changes_behind_the_last_scan_is_copied(sides):
     async def look_and_miss_it():
         await look()
@@ -146,6 +194,32 @@ async def test_a_change_counts_as_not_copied_until_the_target_has_it(sides):
     assert ({*behind}, sides.copy.behind) == ({1}, 0)
 
 
+async def test_a_change_during_a_transfer_does_not_count_as_copied(sides):
+    async def place(_there):
+        await sides.source.set("/a", b"newer")
+        while sides.copy.znodes["/a"].data != b"newer":
+            await sides.copy._feed.work()
+
+    copied = await sides.source.set("/a", b"new")
+    sides.copy._place = place
+    await sides.copy.catch_up()
+    assert sides.copy.zxid == copied.mzxid
+
+
+async def test_a_late_deletion_is_reported_unless_the_source_may_have_done_it(sides):
+    await sides.source.create("/maybe-container/leaf", makepath=True)
+    await sides.source.create("/ephemeral", ephemeral=True)
+    await sides.copy.catch_up()
+    async with aclosing(sides.copy.late_changes()) as changes:
+        late = await anext(changes)
+        for path in ("/maybe-container", "/ephemeral"):
+            await sides.source.delete(path, recursive=True)
+        await sides.source.create("/last")
+        while "/last" not in late:
+            late |= await anext(changes)
+    assert late == {"/maybe-container/leaf", "/last"}
+
+
 async def test_each_late_change_is_yielded_once(sides):
     async with aclosing(sides.copy.late_changes()) as changes:
         for path in ("/b", "/c"):
@@ -170,6 +244,7 @@ async def test_ephemeral_znodes_that_were_adopted_are_taken_back(sides):
     await sides.copy.catch_up()
     assert await sides.copy.adopt({sides.source.session.id: sides.target.session.id}) == 1
     assert await sides.target.get_children("/a") == ["e"]
+    assert await sides.target.exists("/a") == await sides.source.exists("/a")
     await sides.copy.disown()
     assert (await sides.target.get_children("/a"), [*sides.copy._kept]) == ([], ["/", "/a"])
     source, target = [await side.exists("/a") for side in (sides.source, sides.target)]
@@ -250,3 +325,18 @@ async def test_a_switch_is_refused_while_the_copy_stays_behind_a_quiet_source(si
     monkeypatch.setattr(Copy, "behind", 1)
     with pytest.raises(Bypassed):
         await sides.switch.carry_out()
+
+
+async def test_a_switch_leads_clients_only_to_replicas_that_have_the_copy(sides):
+    await sides.switch.carry_out()
+    assert sides.relay._zxid >= (await sides.target.exists("/a")).mzxid
+
+
+async def test_a_switch_that_fails_with_any_error_reopens_the_relay_to_the_old_ensemble(sides):
+    async def catch_up(_acls):
+        raise QuotaExceeded
+
+    sides.copy.catch_up = catch_up
+    with pytest.raises(QuotaExceeded):
+        await sides.switch.carry_out()
+    assert (sides.relay._opened.is_set(), sides.relay._leads_to_target) == (True, False)

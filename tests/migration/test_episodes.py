@@ -17,7 +17,7 @@ from coord.wire.errors import EphemeralOnLocalSession, NodeExists
 from coord.wire.frames import encode_frame, encode_reply
 from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, RequestHeader
-from coord.wire.requests import SetAclRequest
+from coord.wire.requests import GetDataRequest, SetAclRequest
 from tests.episodes import twice_async
 from tests.migration.test_copy import Taking
 from tests.migration.test_switch import OWNER, NotingDoor, Old
@@ -136,6 +136,50 @@ async def test_a_session_lives_as_long_as_its_client_sends_requests(relay):
     await trio.sleep(3)
     await relay.shut()
     assert not relay.sessions[7].has_expired
+
+
+async def test_a_client_that_has_seen_more_than_the_copy_asks_for_that(relay):
+    await relay.open(to_target=True, zxid=3)
+    await relay.client()
+    await wait_all_tasks_blocked()
+    assert relay.reached[-1][1].last_zxid_seen == 5
+
+
+async def test_a_silent_server_takes_a_third_of_a_clients_timeout(relay):
+    async def stay_silent(_server, _to_target):
+        await trio.sleep(60)
+
+    relay._answer = stay_silent
+    client = await relay.client(timeout_ms=9000)
+    assert (await client.receive_some(), trio.current_time()) == (b"", 3)
+
+
+@pytest.mark.parametrize(("to_target", "name"), [(False, "quota"), (True, "config")])
+async def test_the_members_are_hidden_until_the_switch_and_a_watch_stays(relay, to_target, name):
+    def read(path):
+        header = RequestHeader(1, OpCode.GET_DATA)
+        return encode_frame(jute.encode(header) + jute.encode(GetDataRequest(path, watch=True)))
+
+    async def answer(server, to_target):
+        await greet(server, to_target)
+        relay.reached.append(await server.receive_some())
+
+    greet, relay._answer = relay._answer, answer
+    await relay.open(to_target=to_target)
+    await (await relay.client()).send_all(read("/zookeeper/config"))
+    await wait_all_tasks_blocked()
+    assert relay.reached[-1] == read(f"/zookeeper/{name}")
+
+
+async def test_the_relay_passes_over_servers_that_are_down(monkeypatch):
+    async def open_any(host, _port):
+        if host == "down":
+            raise OSError
+        return host
+
+    monkeypatch.setattr("coord.migration.relay.open_any", open_any)
+    relay = ClientRelay([("down", 1), ("down", 2), ("up", 1)], [])
+    assert await relay._connect(to_target=False) == "up"
 
 
 class MovingDoor(NotingDoor):
@@ -272,3 +316,15 @@ async def test_a_session_moves_only_to_a_server_that_makes_it_global(relay, answ
         assert await relay.move(7) == 70
     assert (7 in relay.moved, trio.current_time()) == (is_moved, 0)
     assert (relay.reached == [True]) == is_moved  # after a success, no other server is asked
+
+
+async def test_a_session_moves_with_its_timeout_and_past_a_silent_server(relay):
+    async def answer(server, to_target):
+        if trio.current_time() > 0:
+            await greet(server, to_target)
+            await server.send_all(encode_reply(1, 0, NodeExists.code))
+
+    greet, relay._answer = relay._answer, answer
+    relay.sessions[7] = OldSession(SECRET, 6000, 0)
+    await relay.move(7)
+    assert [request.timeout_ms for _side, request in relay.reached] == [6000]

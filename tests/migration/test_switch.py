@@ -106,6 +106,20 @@ async def test_late_writes_are_watched_until_one_outage_is_long_enough(autojump_
     assert trio.current_time() == pytest.approx(3 * STOPPED_S, abs=1)
 
 
+async def test_each_znode_that_is_written_late_is_reported_once(autojump_clock):
+    async def late_changes():
+        for paths in ({"/a"}, {"/a"}, {"/a", "/b"}):
+            yield paths
+
+    async def tell(sentence):
+        told.append([word for word in sentence.split() if "/" in word])
+
+    old, told = SimpleNamespace(state=State.CONNECTED), []
+    copy = SimpleNamespace(late_changes=late_changes)
+    await Switch(old, None, copy, None, print).watch_late_writes(tell)
+    assert told == [["/a"], ["/b"]]
+
+
 async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clock):
     """Else one that hangs would keep the next switch out for ever."""
     with trio.fail_after(6), socket.create_server(("127.1", 0)) as silent:

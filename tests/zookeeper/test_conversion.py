@@ -4,7 +4,9 @@ import io
 
 import pytest
 
-from coord.state.record import OPEN_ACL, stat_of
+from coord.state.genesis import settings_of
+from coord.state.record import OPEN_ACL, creates_of, stat_of
+from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
 from coord.zookeeper.backup import converted, record_of
 from coord.zookeeper.export import _stored, state_in, write_snapshot
@@ -20,7 +22,7 @@ from tests.zookeeper.test_folder import snapshot_of
 def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
     stat = (1, 2, 3, 4, 5, creates, 6, owner, 8)
     record = record_of(b"/a", StoredZnode(data, OPEN_ACL, *stat))
-    assert stat_of(record).ephemeral_owner == 0
+    assert (stat_of(record).ephemeral_owner, creates_of(record)) == (0, abs(creates))
     expected = length.to_bytes(4, signed=True) + (data or b"") + STORED_STAT.pack(9, *stat)
     assert _stored(b"/a", record, {OPEN_ACL: 9}) == expected
 
@@ -36,6 +38,19 @@ def test_an_imported_state_goes_on_from_its_newest_zxid(tmp_path, logged, mzxid,
             backup = io.BytesIO(b"".join(pieces))
     with state_in(backup, tmp_path, print) as store:
         assert DataTree(store).zxid == 50
+
+
+def test_an_imported_state_permits_ttl_znodes_and_keeps_the_timeouts_of_owners(tmp_path):
+    with scratch_tree(tmp_path) as tree:
+        tree.begin_as_new_server()
+        tree.open_session(77, 9000)
+        for path, owner in ((b"/ephemeral", 77), (b"/ttl", TTL_OWNER | 5000)):
+            tree.put(path, StoredZnode(b"", OPEN_ACL, 1, 1, 0, 0, 0, 0, 0, owner, 1))
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+    with state_in(backup, tmp_path, print) as store:
+        assert settings_of(DataTree(store)).ttl_nodes
+        assert SessionTable(DataTree(store))._timeouts_ms == {77: 9000}
 
 
 def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):

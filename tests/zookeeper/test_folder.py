@@ -1,6 +1,7 @@
 """Folders of ZooKeeper: what is compressed is read, and what is lacking is told."""
 
 import gzip
+import os
 import tracemalloc
 from base64 import b64decode
 from zlib import adler32
@@ -97,6 +98,14 @@ def test_a_znode_may_be_longer_than_several_blocks(tmp_path, monkeypatch):
         assert [znode.data for _path, znode in tree.znodes()] == [bytes(100)] * 3
 
 
+def test_a_snapshot_has_the_time_of_its_file(tmp_path):
+    (path := tmp_path / "snapshot.0").write_bytes(snapshot_of(0, 0))
+    os.utime(path, (0, 1_700_000_000))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, print)
+        assert tree.time_ms == 1_700_000_000_000
+
+
 def resealed(snapshot):
     data = snapshot[:-13]
     return data + adler32(data).to_bytes(8) + snapshot[-5:]
@@ -133,7 +142,7 @@ def test_a_damaged_snapshot_is_passed_over_only_for_an_older_one(tmp_path, suffi
 
 
 def test_a_znode_gets_the_acl_that_the_snapshot_names_by_number_or_is_sealed(tmp_path):
-    acl = (Acl(1, Id("ip", "10.0.0.1")),)
+    acl = (Acl(1, Id("ip", "10.0.0.1")), Acl(1, Id("sasl", None)))
     table = (1).to_bytes(4) + (7).to_bytes(8) + jute.encode(AclList(acl))
     stats = (STORED_STAT.pack(number, *[0] * 9) for number in (-1, 7))
     znodes = snapshot_of(0, 0)[len(HEAD) + 4 :].replace(*stats)

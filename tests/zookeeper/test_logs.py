@@ -5,6 +5,7 @@ from zlib import adler32
 import pytest
 
 from coord import jute
+from coord.state.record import OPEN_ACL
 from coord.storage.errors import StorageError
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
@@ -17,11 +18,12 @@ from coord.zookeeper.transactions import (
     Delete,
     Header,
     Multi,
+    OpenSession,
     Part,
     SetAcl,
     SetData,
 )
-from coord.zookeeper.tree import scratch_tree, stored_acl
+from coord.zookeeper.tree import StoredZnode, scratch_tree, stored_acl
 
 EPOCH = 1 << 32
 
@@ -54,6 +56,7 @@ def replayed(tree, folder):
 
 
 def test_replay_starts_inside_the_log_that_holds_the_snapshots_zxid(tree, tmp_path):
+    (tmp_path / "log.0").write_bytes(b"damaged, and not needed")
     write_log(tmp_path, {1: create(b"/a"), 2: create(b"/b")})
     tree.zxid = 1
     assert [*replayed(tree, tmp_path)] == [b"/", b"/b"]
@@ -81,6 +84,9 @@ def test_a_bad_record_is_a_torn_end_only_if_nothing_follows(tree, tmp_path):
     log.write_bytes(data[: data.index(b"/a")] + bytes(3 << 20) + data[16:])
     with pytest.raises(DamagedFile, match="from byte 16"):
         replayed(tree, tmp_path)
+    log.write_bytes(data[:24] + b"\x7f" + data[25:])  # the length points beyond the file
+    with pytest.raises(DamagedFile, match="from byte 16"):
+        replayed(tree, tmp_path)
     log.write_bytes(data[: data.index(b"/b")] + bytes(100))
     assert [*replayed(tree, tmp_path)] == [b"/", b"/a"]
 
@@ -92,8 +98,12 @@ def test_a_parents_counter_only_rises(tree, tmp_path):
 
 @pytest.mark.parametrize(
     ("change", "left"),
-    [((OpCode.DELETE, jute.encode(Delete(b"/a"))), ()), (create(b"/a"), (b"/a",))],
-    ids=["delete", "create"],
+    [
+        ((OpCode.DELETE, jute.encode(Delete(b"/a"))), ()),
+        ((OpCode.DELETE_CONTAINER, jute.encode(Delete(b"/a"))), ()),
+        (create(b"/a"), (b"/a",)),
+    ],
+    ids=["delete", "container", "create"],
 )
 def test_a_replay_removes_what_the_snapshot_has_of_a_later_subtree(tree, tmp_path, change, left):
     siblings = (b"/a-", b"/a-/b", b"/a0", b"/a0/b")  # they sort right before and after /a/
@@ -101,6 +111,21 @@ def test_a_replay_removes_what_the_snapshot_has_of_a_later_subtree(tree, tmp_pat
         tree.put_empty(path)
     write_log(tmp_path, {1: change})
     assert {*replayed(tree, tmp_path)} == {b"/", *left, *siblings}
+
+
+def test_a_replayed_delete_leaves_a_later_pzxid_and_a_negative_counter(tree, tmp_path):
+    tree.put(
+        b"/", StoredZnode(b"", OPEN_ACL, 0, 0, 0, 0, 0, creates=-5, aversion=0, owner=0, pzxid=9)
+    )
+    write_log(tmp_path, {1: (OpCode.DELETE, jute.encode(Delete(b"/a")))})
+    root = replayed(tree, tmp_path)[b"/"]
+    assert (root.creates, root.pzxid) == (-5, 9)
+
+
+def test_a_logged_session_has_its_timeout_and_a_null_acl_is_the_open_one(tree, tmp_path):
+    opened = OpCode.CREATE_SESSION, jute.encode(OpenSession(7000))
+    write_log(tmp_path, {1: opened, 2: create(b"/a", is_ephemeral=True)})
+    assert (replayed(tree, tmp_path)[b"/a"].acl, [*tree.owners()]) == (OPEN_ACL, [(1, 7000)])
 
 
 def test_a_failed_multi_changes_nothing(tree, tmp_path):
@@ -116,6 +141,11 @@ def test_a_snappy_reference_may_overlap_its_own_output():
 @pytest.mark.parametrize("reference", [b"\x01\x04", b"\x0e\x04\0", b"\x0f\x04\0\0\0"])
 def test_a_snappy_reference_has_its_distance_in_one_two_or_four_bytes(reference):
     assert _expanded(b"\x09\x0cabcd" + reference + b"\0y") == b"abcdabcdy"
+
+
+def test_a_short_snappy_reference_has_the_high_bits_of_its_distance_in_its_tag():
+    literal = b"abcd" + bytes(256)
+    assert _expanded(b"\x88\x02\xf4\x03\x01" + literal + b"\x21\x04") == literal + b"abcd"
 
 
 @pytest.mark.parametrize(("size", "told"), [(60, b"\xec"), (61, b"\xf0<"), (300, b"\xf4\x2b\x01")])
