@@ -7,6 +7,9 @@ a quick disk, and a thread to a slow one.
 At a speed in between, the loop writes only if other work rarely waits for it: another write, a
 read, or a peer's message. That work can be measured only while a thread writes, and the disk's true
 speed only while the loop writes. So after 200 writes, the way not in use gets a short trial.
+
+Even a quick disk sometimes stalls for 200 ms under a stream of large writes. So a thread does each
+large write, and the writes that follow it.
 """
 
 from typing import Final
@@ -23,6 +26,8 @@ QUEUED_SHARE: Final = 0.2
 WRITES_BEFORE_ANOTHER_LOOK: Final = 200
 LOOK_WRITES: Final = 8
 """The length of a trial in the thread. One write would say little about the loop's other work."""
+LARGE_WRITE_BYTES: Final = 256 << 10
+WRITES_AFTER_LARGE: Final = 100
 _SHARE_WEIGHT: Final = 0.1
 SLOWER_MS: Final = 0.1
 """One slow write raises the estimate by at most this. On a busy machine all writes are slow, and
@@ -31,8 +36,6 @@ threads would make it busier."""
 
 class DiskWaits:
     """Estimates the disk's speed and the loop's other work, from one log's writes."""
-
-    __slots__ = ("_awaited_share", "_in_loop", "_usually_in_loop", "_write_ms", "_writes")
 
     def __init__(self) -> None:
         self._write_ms = 0.0
@@ -44,9 +47,14 @@ class DiskWaits:
         self._usually_in_loop = True
         self._writes = 0
         """Writes since the last trial."""
+        self._since_large = WRITES_AFTER_LARGE
+        """Writes since the last large one."""
 
-    def is_for_loop(self) -> bool:
-        """Return whether the next write should run in the loop."""
+    def is_for_loop(self, size: int) -> bool:
+        """Return whether the next write, of `size` bytes, should run in the loop."""
+        self._since_large = 0 if size >= LARGE_WRITE_BYTES else self._since_large + 1
+        if self._since_large <= WRITES_AFTER_LARGE:
+            return False
         is_bearable = self._write_ms <= QUICK_MS or (
             self._write_ms <= SLOW_MS and self._awaited_share <= BEARABLE_SHARE
         )

@@ -168,7 +168,8 @@ class ReplicaLoop:
         is_alone = not self._under_way
         group_commit = self._replica.writes.group_commit
         self._under_way.append((persists[-1].number, begun))
-        if is_alone and self._disk_waits.is_for_loop():
+        size = sum([len(entry.payload) for persist in persists for entry in persist.entries])
+        if is_alone and self._disk_waits.is_for_loop(size):
             group_commit.writes_at_once = 1
             log.commit()
             now = time.monotonic()

@@ -9,6 +9,7 @@ import trio
 
 from coord.replica.measurements import Measurements
 from coord.tasks.chores import Chores
+from coord.tasks.disk_waits import LARGE_WRITE_BYTES
 from coord.tasks.replica_loop import ReplicaLoop, clock_ms
 from tests.episodes import twice
 from tests.storage.samples import persist
@@ -122,8 +123,9 @@ def slow(monkeypatch):
     loop._log = log
     vars(loop._checkpointer).update(trim_to=id, configuration=b"", log_is_durable=id)
 
-    def write(number):
-        inbox.append(SimpleNamespace(number=number))
+    def write(number, *payloads):
+        entries = [SimpleNamespace(payload=each) for each in payloads]
+        inbox.append(SimpleNamespace(number=number, entries=entries))
         loop.round(0.0)
 
     return SimpleNamespace(loop=loop, replica=replica, jobs=jobs, stored=stored, write=write)
@@ -134,6 +136,13 @@ def test_a_slow_write_in_the_loop_counts_in_full_for_the_log_and_for_the_round(s
     measured = slow.replica.measurements
     assert measured.log_syncs.sum_ms == measured.rounds.durations().sum_ms == 7000
     assert slow.loop._disk_waits._write_ms > 0
+
+
+def test_the_loop_does_not_wait_for_a_write_whose_entries_are_large_together(slow):
+    half = bytes(LARGE_WRITE_BYTES // 2)
+    slow.write(1, half)
+    slow.write(2, half, half)
+    assert (slow.stored, len(slow.jobs)) == ([1], 1)
 
 
 async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(slow):
