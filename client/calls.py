@@ -41,9 +41,9 @@ PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
 
 MANY_LEVELS = 8
-"""When so many levels of a path are missing, `ensure` creates the rest in a pipeline."""
-PIPELINE_BYTES = 1 << 20
-"""The most bytes of paths that this pipeline has in flight."""
+"""`ensure` uses a pipeline if more levels of a path than this are missing."""
+PIPELINE_LETTERS = 1 << 20
+"""The paths in that pipeline are about this long together."""
 
 OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
 """The default ACL of a new znode: everybody may do everything.
@@ -224,12 +224,23 @@ class Calls:
                 ends.pop()
 
     async def _try_ancestors(self, path: str, acl: tuple[Acl, ...]) -> None:
-        """Create all ancestors in a pipeline. Ignore errors: `ensure` will meet them again."""
+        """Create the missing ancestors in a pipeline. `ensure` will meet any error again."""
         ends = [end for end, letter in enumerate(path) if end and letter == "/"]
-        at_once, flag = 1 + PIPELINE_BYTES // len(path), CreateFlag.PERSISTENT
-        for first in range(0, len(ends), at_once):
+        low, high = 0, len(ends)
+        while low < high:  # bisect for the first missing one
+            middle = (low + high) // 2
+            try:
+                is_there = await self.exists(path[: ends[middle]]) is not None
+            except NoAuth:
+                is_there = True
+            low, high = (middle + 1, high) if is_there else (low, middle)
+        at_once, flag = 1 + PIPELINE_LETTERS // len(path), CreateFlag.PERSISTENT
+        for first in range(low, len(ends), at_once):
             creates = [CreateRequest(path[:end], b"", acl, flag) for end in ends[first:][:at_once]]
-            await self.exchange_all([Pending(OpCode.CREATE, each) for each in creates])
+            sent = [Pending(OpCode.CREATE, each) for each in creates]
+            await self.exchange_all(sent)
+            if sent[-1].error not in (0, NodeExists.code):
+                return
 
     async def _ensure_one(self, path: str, acl: tuple[Acl, ...], *, container: bool) -> None:
         flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT

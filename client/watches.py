@@ -29,7 +29,7 @@ class Iteration(Generic[Item]):
     _is_closed = True
 
     def __init__(self, calls: Calls, path: str, leave: Callable[[], object] = lambda: None) -> None:
-        """`leave` gives up the watch. If it referred to `self`, dropping would not stop at once."""
+        """`leave` gives up the watch. It must not refer to `self`: a cycle would delay the end."""
         self._calls = calls
         self._path = path
         self._leave = leave

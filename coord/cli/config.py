@@ -150,7 +150,7 @@ def _shown_plan(
         live = await _read(zk, path, settings)
         plan = plan_apply(local, live, deletes=flags["delete"])
         plan = sent = plan if live.znodes else await with_parents(zk, plan, path)
-        # ACLs take room too. If one cannot be read, only the write fails, and says why.
+        # ACLs take room too. If one cannot be read, count without them: the write will say why.
         with suppress(PublishError, NoAuth, NoNode):
             sent = await with_acls(zk, plan, acl)
         return plan, live, len(_transactions(sent.edits, settings))

@@ -201,7 +201,7 @@ class Connection(Outbox):
         self.sync = None
 
     def send_replies(self, zxid: int) -> bool:
-        """Send the known replies at the head of the queue; return whether a read is first then.
+        """Send the known replies at the head of the queue; return whether a read is next.
 
         `zxid` is that of the present state.
         """

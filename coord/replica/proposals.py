@@ -42,7 +42,7 @@ class ProposalQueue:
             self.operations += operations
 
     def clear(self, *, leads: bool = False) -> None:
-        """Drop all bundles, because the leader has changed; `leads`: it is this replica."""
+        """Drop all bundles after a change of leader. `leads` tells if this replica leads now."""
         self._leads = leads
         self._waiting.clear()
         self._bytes = self.operations = 0

@@ -50,7 +50,7 @@ EIGHTH_RULES: Final = 8
 - The tree counts descendants for its upper levels only: see `coord.state.tree`.
 """
 NINTH_RULES: Final = 9
-"""A session's ephemeral znodes are listed, and so deleted, by parent and name: see `listed_key`."""
+"""New rows of EPHEMERALS and REAPABLE sort by parent and name: see `coord.state.rows`."""
 _DIGEST: Final = "digest"
 
 

@@ -44,20 +44,20 @@ def number_in(key: bytes) -> int:
 def listed_key(number: int, path: bytes) -> bytes:
     """Return a znode's key under its owner in EPHEMERALS, or under its due time in REAPABLE.
 
-    Siblings are adjacent and sorted by name, as in the tree's file. Deleting them in this order
-    rewrites each page of that file once, instead of one page for each znode.
+    Siblings are adjacent and, unless their names are long, sorted as in the tree's file. Deleting
+    them in this order rewrites each page of that file once, instead of one page for each znode.
     """
     cut = last_slash(path)
     return _NUMBER.pack(number) + _hash(path[:cut]) + path_key(path[cut:])
 
 
 def hashed_key(number: int, path: bytes) -> bytes:
-    """Return the key that stood for `listed_key` before format level 9."""
+    """Return a znode's key in the same tables before format level 9."""
     return _NUMBER.pack(number) + _hash(path)
 
 
 def path_key(path: bytes) -> bytes:
-    """Return a path's key in DESCENDANTS and UNCOUNTED. No path begins with `#`."""
+    """Return a path as a key, or as the end of a key. No path begins with `#`."""
     return path if len(path) <= _PATH_LENGTH_MAX else b"#" + _hash(path)
 
 

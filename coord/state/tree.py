@@ -10,7 +10,7 @@ Every change of a znode goes through `DataTree`, which keeps these invariants:
 1. Every znode but the root has a parent, whose numChildren and cversion count it.
 2. EPHEMERALS lists each ephemeral znode under its owner.
 3. REAPABLE lists each childless container and TTL node under the time at which it may be deleted.
-   In both tables a row has a `hashed_key` if it is older than the row (META, "by_name").
+   In both tables, a row that was written before format level 9 keeps its `hashed_key`.
 4. DESCENDANTS holds, for each znode but the root, the number of descendants below its children.
    There is no row for 0, so a tree of two levels pays nothing. `save` writes these rows once for
    each entry. If the row (META, "depth") exists, znodes below COUNTED_DEPTH get no row: a create
@@ -409,7 +409,7 @@ class DataTree:
         self.put_row(table, key_of(number, path), path)
 
     def _delete_listed(self, table: Table, number: int, path: bytes) -> None:
-        if not self.delete_row(table, rows.listed_key(number, path)):
+        if not (self._lists_by_name and self.delete_row(table, rows.listed_key(number, path))):
             self.delete_row(table, rows.hashed_key(number, path))
 
     def _count_deeper(self, parent: bytes, by: int) -> None:

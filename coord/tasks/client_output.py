@@ -15,7 +15,7 @@ from coord.tasks.tls import Stream, TlsSocket
 
 
 class ClientOutput:
-    """The half of a `ClientSocket` that its `Connection` knows, as its transport."""
+    """The sending side of a client's socket, and the transport of its `Connection`."""
 
     __slots__ = (
         "_clients",

@@ -9,7 +9,7 @@ read, or a peer's message. That work can be measured only while a thread writes,
 speed only while the loop writes. So after 200 writes, the way not in use gets a short trial.
 
 Even a quick disk sometimes stalls for 200 ms under a stream of large writes. So a thread does each
-large write, and the writes that follow it.
+write of 256 KiB or more, and the next 100 writes.
 """
 
 from typing import Final

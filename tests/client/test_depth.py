@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, LockLost, NoChildrenForEphemerals, Permission
+from coord.client.calls import MANY_LEVELS
 from coord.client.connection import Pending
 from coord.wire.numbers import OpCode
 from tests.client.flavours.through import through, way
@@ -38,6 +39,15 @@ async def test_many_missing_levels_cost_few_round_trips(servers):
         await zk.ensure_path(path)
         assert trio.current_time() - began < 100  # one level at a time: 500
         assert await zk.exists(path)
+
+
+async def test_the_pipeline_leaves_out_the_levels_that_exist(servers):
+    async with servers.connect() as zk:
+        await zk.ensure_path(DEEP)
+        before = (await zk.set("/a", b"")).mzxid
+        await zk.ensure_path(DEEP + "/b" * 20)
+        writes = (await zk.set("/a", b"")).mzxid - before
+        assert writes < 20 + 3 * MANY_LEVELS  # failed ones take a zxid too
 
 
 async def test_the_pipeline_gives_each_level_its_acl_and_hides_no_refusal(zk):
