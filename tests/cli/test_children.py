@@ -51,6 +51,15 @@ def test_after_each_rotation_lines_are_appended_to_the_new_log(tmp_path):
             assert path.read_bytes() == b"another process\nours\n"
 
 
+def test_a_log_that_is_created_after_a_rotation_is_as_private_as_the_old_one(tmp_path):
+    path = tmp_path / "log"
+    with path.open("ab") as log:
+        path.chmod(0o600)
+        path.rename(tmp_path / "log.1")
+        _reopen(log.fileno(), str(path))
+    assert path.stat().st_mode & 0o777 == 0o600
+
+
 def test_dev_raises_an_early_signal_once(tmp_path):
     before = signal.getsignal(signal.SIGTERM)
     ensemble = _Ensemble(tmp_path, [], [], [], [])

@@ -303,12 +303,40 @@ def test_a_change_does_not_count_on_a_voter_without_a_connection_nor_on_its_lost
     assert one.node.peers[1].stored == -1
 
 
+def test_a_change_does_not_count_on_a_voter_that_is_silent_on_an_open_connection():
+    one = ScriptedNode().lead()
+    wanted = attrs.evolve(one.configuration, quorums="simple L=1 R=3")
+    one.wait(1200, [2])
+    assert "3 is missing or behind" in one.node.why_not(wanted)
+    one.wait(200, one.peers)
+    assert one.node.why_not(wanted) == ""
+
+
 @pytest.mark.parametrize(("quorums", "hands_over"), [("majority", True), ("simple L=3 R=2", False)])
 def test_a_hung_disk_makes_a_leader_hand_over_only_if_the_others_can_elect(quorums, hands_over):
     one = ScriptedNode(3, quorums, limits=Limits(uncommitted=1000)).lead()
     one.disk_works = False
     propose(one, 1000)
     one.wait(1500, one.peers)
+    assert bool(one.take(m.TimeoutNow)) == hands_over
+
+
+@pytest.mark.parametrize(
+    ("storing", "answering", "hands_over"),
+    [([2, 3, 4], [2, 3, 4], True), ([2, 3], [2, 3, 4], False), ([2, 3, 4], [2, 3], False)],
+)
+def test_a_leader_with_a_hung_disk_counts_only_on_voters_that_store_and_answer(
+    storing, answering, hands_over
+):
+    one = ScriptedNode(4, "simple L=3 R=2", limits=Limits(uncommitted=1000)).lead()
+    one.disk_works = False
+    index = propose(one, 1000)
+    for peer in storing:
+        one.acknowledge(peer, index)
+    assert one.node.commit_index == index
+    for _ in range(15):
+        one.beat()
+        one.answer(answering, stored=index - 1)
     assert bool(one.take(m.TimeoutNow)) == hands_over
 
 

@@ -195,9 +195,9 @@ def of_another_ensemble(settings, voters):
 
 def test_a_write_that_was_sent_twice_or_too_early_counts_once(night):
     server, client = night.replica.server, night.replica.connection(1)
-    a, b, c = (
+    a, b, c, d = (
         client.operation(OpCode.SET_DATA, jute.encode(SetDataRequest("/app", value, -1)))
-        for value in (b"a", b"b", b"c")
+        for value in (b"a", b"b", b"c", b"d")
     )
     for start, first, writes in (
         (2, 1, [a]),
@@ -205,11 +205,12 @@ def test_a_write_that_was_sent_twice_or_too_early_counts_once(night):
         (2, 1, [a, b]),
         (1, 1, [c]),
         (2, 2, [b]),
+        (2, 2, [b, d]),  # only this bundle delivers d, behind a repeat
     ):
         bundle = batch.encode_bundle(2, start, first, writes)
         server.machine.apply(batch.encode_entry(server.time_ms, [bundle]), SILENCE)
     night.add_log()
-    assert night.told("/app") == [FIRST, "set 1 a", "set 2 b"]
+    assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "set 3 d"]
     assert night.changes("/app")[-1].zxid == server.machine.zxid
 
 

@@ -1,5 +1,6 @@
 """When a disk counts as nearly full, and what is refused then."""
 
+from itertools import permutations
 from struct import pack
 
 import pytest
@@ -170,6 +171,16 @@ def test_the_smaller_volume_bounds_the_pending_writes():
         reserve.looked(Space(data_bytes, data_bytes, 0, 0))
         reserve.looked_at_log(Space(log_bytes, log_bytes, 0, 0))
         assert reserve.under_way_bytes_max == MIB
+
+
+def test_a_volume_with_room_does_not_lift_the_refusal_that_the_other_volume_caused():
+    for short, roomy in permutations((DiskReserve.looked, DiskReserve.looked_at_log)):
+        room = DiskReserve()
+        short(room, space(0.1))
+        roomy(room, space(9))
+        assert room.is_refused
+        short(room, space(9))
+        assert not room.is_refused
 
 
 def test_either_volume_or_the_leader_alone_is_enough_to_refuse():
