@@ -5,7 +5,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from coord import jute
-from coord.operations import sessions
 from coord.operations.layout import PairLayout, RequestLayout
 from coord.operations.table import LAYOUTS, WRITES
 from coord.state.permissions import ACL_BYTES_MAX, AclList
@@ -107,7 +106,7 @@ def end_of(read, body: bytes) -> int | None:
 @example(CLIENT_WRITES[0], b"")
 def test_what_passes_is_what_can_be_decoded(row, body):
     end = end_of(lambda data: LAYOUTS[row.opcode].end(data, 0), body)
-    request = sessions.REQUESTS.get(row.opcode) or EXCHANGES[row.opcode][0]
+    request = EXCHANGES[row.opcode][0]
     decoded_end = end_of(lambda data: jute.decode(request, data)[1], body)
     if end != decoded_end:
         # The characters of a path are judged when it is applied, as BadArguments.
