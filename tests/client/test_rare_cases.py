@@ -49,6 +49,13 @@ def test_a_late_reply_does_not_move_the_proof_back():
     assert (proofs.latest("ping"), proofs.latest("sync")) == (7, 7)
 
 
+def test_the_first_reason_for_the_end_of_a_session_stays():
+    session = another_session()
+    session.end("expired")
+    session.end("closed")
+    assert session.ended == "expired"
+
+
 async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     class ListedLosses(list):
         lose = list.append

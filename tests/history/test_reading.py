@@ -234,7 +234,8 @@ def test_it_names_who_wrote_and_no_hash(night, tmp_path):
     lines = [{"audit": told}, {"audit": told | {"session": "0x9", "address": "other"}}]
     log = tmp_path / "coord.log.gz"
     text = "".join(f"Jan 1 host coord: {json.dumps(each)}\n" for each in lines) + '{"audit": {"z'
-    log.write_bytes(gzip.compress(b"\xff\n" + text.encode())[:-8])  # still being rotated
+    damaged = b'\xff\n{"audit": {"z\nno "audit" line\n{"audit": {}}\n{"audit": 1}\n'
+    log.write_bytes(gzip.compress(damaged + text.encode())[:-8])  # still being rotated
     audited = with_audit(read_history(night.folder, "/app"), [log]).events
     assert [each.author for each in audited[-2:]] == [Author(1, ("x509:a",), "h:7"), by_bob.author]
 
