@@ -1,6 +1,6 @@
 """Put each listed fault into a copy of the checkout, and run the test that must find it.
 
-Each package has a list, tests/faults/PACKAGE.toml:
+The server and the client have lists, tests/faults/PACKAGE.toml; the tools have none:
 
     [[fault]]
     module = "coord/state/watches.py"
@@ -25,7 +25,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.catalog import ROOT, ListedFault, listed_faults, modules_without_fault
+from tests.faults.catalog import ROOT, ListedFault, listed_faults
 from tests.faults.trial import STARTUP_S, CheckoutCopy
 
 SLOW_CASE = re.compile(r"tests/(ensemble|simulation|exploration|models)/[^[]*\[[\w.-]+\]")
@@ -44,7 +44,6 @@ def parse_options() -> argparse.Namespace:
     add("--verbose", action="store_true", help="print pytest's output")
     add("--list", action="store_true", help="print module, fault and test; run nothing")
     add("--check", action="store_true", help="print old texts and tests that are gone; run nothing")
-    add("--missing", metavar="COMMIT", help="print modules changed since then that have no fault")
     return parser.parse_args()
 
 
@@ -99,10 +98,7 @@ def main() -> int:
         and options.k in fault.what
         and not (options.new and fault.names_a_test)
     ]
-    if options.missing:
-        lines = modules_without_fault(options.missing)
-        lines = [module for module in lines if is_below(options.paths, ROOT / module)]
-    elif options.check:
+    if options.check:
         lines = [f"{x.file.name}: {x.module}: {x.what} {y}" for x in faults for y in x.problems()]
     elif options.list:
         lines = [f"{fault.module} | {fault.what} | {fault.test}" for fault in faults]

@@ -1,9 +1,7 @@
 """Reads and updates the lists of faults: one TOML file for each package, in this folder."""
 
-import ast
 import json
 import re
-import subprocess
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -74,18 +72,3 @@ def _parse(file: Path, text: str) -> list[ListedFault]:
 def listed_faults() -> list[ListedFault]:
     files = sorted(FOLDER.glob("*.toml"))
     return [fault for file in files for fault in _parse(file, file.read_text(encoding="utf-8"))]
-
-
-def modules_without_fault(commit: str) -> list[str]:
-    """Return the modules that have changed since a commit, define a function and have no fault."""
-    command = ["git", "diff", "--name-only", "--diff-filter=d", commit, "coord", "client"]
-    changed = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-    covered = {fault.module for fault in listed_faults()}
-    modules = [path for path in changed if path.endswith(".py") and path not in covered]
-    return [path for path in modules if defines_a_function((ROOT / path).read_bytes())]
-
-
-def defines_a_function(source: bytes) -> bool:
-    """Whether a module has a function or a method. An example in a docstring does not count."""
-    nodes = ast.walk(ast.parse(source))
-    return any(isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) for node in nodes)

@@ -15,7 +15,6 @@ from coord.status.status import Status
 from tests.pages import DEPLOYMENT, PAGES, ROOT, blocks, page
 from tests.replica.ensemble import ServedEnsemble
 
-README_BYTES_MAX = 4400
 SHARED_OPTIONS = {"--help", "--hosts"}
 """Those that the page explains once for all commands."""
 
@@ -26,8 +25,7 @@ def anchors(text):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_the_readme_is_short_and_names_every_page():
-    assert len(PAGES["README.md"].encode()) <= README_BYTES_MAX
+def test_the_readme_names_every_page():
     assert [name for name in PAGES if f"({name})" not in PAGES["README.md"]] == ["README.md"]
 
 

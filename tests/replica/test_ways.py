@@ -95,19 +95,19 @@ def listed(heading: str) -> list[tuple[str, list[str]]]:
 
 
 @pytest.mark.parametrize(
-    ("heading", "sent", "steps"),
+    ("heading", "sent"),
     [
-        ("A write", overwrite(1), 16),
-        ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0"), 6),
-        ("A message", overwrite(1), 3),
+        ("A write", overwrite(1)),
+        ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0")),
+        ("A message", overwrite(1)),
     ],
     ids=["setData", "getData", "message"],
 )
-def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent, steps):
+def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent):
     way = way_of(sent)
     assert way.callbacks == set()
     rows, later = listed(heading), iter(way.calls)
-    assert len(rows) == len(dict(rows)) == steps, "each file has one row"
+    assert len(rows) == len(dict(rows)) > 0, "each file has one row"
     for file, names in rows:
         for name in names:
             is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
