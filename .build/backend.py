@@ -32,13 +32,13 @@ from setuptools.build_meta import _BuildMetaBackend
 from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
+from stub import link
 
 # What builds files; the other commands only ask for the metadata.
 BUILDING = {"bdist_wheel", "editable_wheel"}
 # What compiling needs: mypyc, and the packages whose types the compiled modules use.
 COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5.1", "trio>=0.29"]
 ALIAS = Path(".build/_coord_alias.py")
-STUBS = ".build/stub.py"  # writes client/*.pyi, which setuptools takes along, and a link
 RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
 COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/tasks/monitoring.py
 REASON = Path("coord/not_compiled.txt")  # read by both, too
@@ -55,8 +55,8 @@ class Backend(_BuildMetaBackend):
         """Run the command that stands in sys.argv."""
         if "editable_wheel" in sys.argv:
             remove_compiled()
+            link()
         record_commit()
-        subprocess.run([sys.executable, STUBS], check=True)
         compiled, Sources.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
         setup(
             packages=packages(),

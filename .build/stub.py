@@ -6,12 +6,11 @@
 for threads has the same classes, less what waits: `async def` becomes `def`, and so on. The stub
 for asyncio names Trio's classes themselves: programs annotate their client with `client.Client`.
 
-This reads the sources and imports none of them, so a build needs no package for it. It also links
+This reads the sources and imports none of them, so it needs no package. It also links
 client/ into coord/, because mypy and the import rules find a package only by its folder.
 """
 
 import ast
-import os
 import re
 import sys
 import textwrap
@@ -322,13 +321,12 @@ class StubForThreads(Stub):
         return re.sub(r"\bawait |\basync (?=with |for )", "", super().explain(text))
 
 
-def write() -> None:
-    """Write both stubs; a process that reads one meanwhile gets it whole."""
-    for flavour in (Stub(), StubForThreads()):
-        path = ROOT / "client" / f"{flavour.module.rpartition('.')[2]}.pyi"
-        new = path.with_suffix(f".pyi.{os.getpid()}")
-        new.write_text(flavour.text(), encoding="utf-8")
-        new.replace(path)
+def stubs() -> dict[Path, str]:
+    """Return the file of each stub, and the text that it must have."""
+    return {
+        ROOT / "client" / f"{flavour.module.rpartition('.')[2]}.pyi": flavour.text()
+        for flavour in (Stub(), StubForThreads())
+    }
 
 
 def link() -> None:
@@ -343,5 +341,6 @@ def link() -> None:
 
 
 if __name__ == "__main__":
-    write()
+    for path, text in stubs().items():
+        path.write_text(text, encoding="utf-8")
     link()

@@ -14,7 +14,6 @@ from functools import partial, wraps
 from typing import Any, TypeVar, Unpack, cast
 
 from coord import client
-from coord.client import stubs
 from coord.client.asyncio_tasks import ASYNCIO, TaskScope
 from coord.client.bridge import trio_thread
 from coord.client.config import ClientConfig, Overrides
@@ -23,8 +22,6 @@ from coord.client.shared import EarlySharing, shared_class
 __all__ = ["connect", "entered", "shared"]
 
 Result = TypeVar("Result")
-
-stubs.refresh()
 
 
 @wraps(client.connect)

@@ -15,7 +15,6 @@ from importlib import import_module
 from typing import Any
 
 from coord import client
-from coord.client import stubs
 from coord.client.bridge import trio_thread
 from coord.client.shared import shared
 from coord.client.threads import THREADS, Ended, ThreadScope, fail_after
@@ -29,8 +28,6 @@ _ELSEWHERE = {
     "Operations": "coord.client.operations",
 }
 """Classes that methods return and `coord.client` does not export."""
-
-stubs.refresh()
 
 
 @wraps(client.connect)

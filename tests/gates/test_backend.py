@@ -39,7 +39,6 @@ def project(tmp_path):
     shutil.copytree(
         ROOT / ".build", tmp_path / ".build", ignore=shutil.ignore_patterns("__pycache__")
     )
-    (tmp_path / ".build" / "stub.py").write_text("")
     (tmp_path / "pyproject.toml").write_text(PROJECT)
     for name in ("__init__", "one", "two"):
         (tmp_path / "coord" / f"{name}.py").write_text(f'"""{name}."""\nNAME: str = "{name}"\n')

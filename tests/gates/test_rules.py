@@ -7,7 +7,6 @@ import sys
 import tomllib
 
 import pytest
-import stub
 
 from tests.ensemble.commands import run
 from tests.pages import ROOT, blocks, page
@@ -50,7 +49,6 @@ def test_a_tool_finds_nothing(arguments):
 
 
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
-    stub.write()
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mypy"]["files"]
     programs = blocks(page("programs") + page("threads-and-asyncio"), "python")
     for number, program in enumerate(programs):

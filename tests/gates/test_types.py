@@ -142,7 +142,6 @@ def pyright(folder):
 @pytest.fixture(scope="module", params=[mypy, pyright])
 def errors(request, tmp_path_factory):
     """By program: the lines at which a type checker finds an error, and what it says."""
-    stub.write()
     folder = tmp_path_factory.mktemp("programs")
     for name, program in PROGRAMS.items():
         (folder / f"{name}.py").write_text(program)

@@ -1,14 +1,11 @@
-"""The stubs of both flavours say what is there at run time, and a checkout keeps them fresh."""
+"""The stubs of both flavours say what is there at run time, and the committed ones are current."""
 
 import ast
 import asyncio
 import inspect
-import os
 import re
 import shutil
 import sys
-import tarfile
-import zipfile
 from importlib import import_module
 from pathlib import Path
 
@@ -163,12 +160,6 @@ def test_a_checkout_finds_its_own_client_before_and_after_a_build_has_linked_it(
     assert (before, after) == (f"{checkout}/client/__init__.py\n", f"{link}/__init__.py\n")
 
 
-def said_by_import(checkout, flavour):
-    done = run(sys.executable, "-c", f"import coord.client.{flavour}", folder=checkout)
-    assert done.returncode == 0, done.stderr
-    return done.stderr
-
-
 def test_the_generator_needs_no_package_and_no_link(checkout):
     (checkout / "coord" / "client").unlink()
     done = run(sys.executable, "-I", "-S", ".build/stub.py", folder=checkout)
@@ -176,36 +167,6 @@ def test_the_generator_needs_no_package_and_no_link(checkout):
     assert (checkout / "client" / "blocking.pyi").read_text() == stub.StubForThreads().text()
 
 
-def test_a_checkout_writes_stubs_that_are_missing_or_stale_or_says_that_it_cannot(checkout):
-    written, source = checkout / "client" / "blocking.pyi", checkout / "client" / "operations.py"
-    assert said_by_import(checkout, "asyncio") == ""
-    os.utime(written, (0, 0))
-    source.write_text(source.read_text().replace("def who_am_i(", "def who_is_it("))
-    assert said_by_import(checkout, "blocking") == ""
-    assert "def who_is_it(" in written.read_text()
-    os.utime(written, (0, 0))
-    (checkout / "client" / "testing" / "servers.py").write_text("half an edit")
-    assert "may see outdated types of the client: run python" in said_by_import(
-        checkout, "blocking"
-    )
-
-
-def test_each_kind_of_build_makes_the_stubs(checkout):
-    def build(hook, folder):
-        for each in (folder / "client").glob("*.pyi"):
-            each.unlink()
-        code = f"import backend; print(backend.build_{hook}('made'))"
-        done = run(sys.executable, "-Pc", code, folder=folder, PYTHONPATH=".build", COORD_PURE="1")
-        assert done.returncode == 0, done.stderr
-        return folder / "made" / done.stdout.splitlines()[-1]
-
-    pytest.importorskip("setuptools", minversion="77")
-    shutil.copy(ROOT / "pyproject.toml", checkout)
-    build("editable", checkout)
-    assert len(list((checkout / "client").glob("*.pyi"))) == 2
-    with tarfile.open(build("sdist", checkout)) as archive:
-        archive.extractall(checkout / "unpacked", filter="data")
-    with zipfile.ZipFile(build("wheel", *(checkout / "unpacked").iterdir())) as wheel:
-        assert "coord/client/py.typed" in wheel.namelist()
-        assert wheel.read("coord/client/asyncio.pyi").decode() == stub.Stub().text()
-        assert wheel.read("coord/client/blocking.pyi").decode() == stub.StubForThreads().text()
+def test_the_committed_stubs_are_current():
+    stale = [path.name for path, text in stub.stubs().items() if path.read_text("utf-8") != text]
+    assert stale == [], "run python3 .build/stub.py, and commit the stubs"
