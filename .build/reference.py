@@ -1,4 +1,4 @@
-"""Writes docs/client-reference.md: what `help()` says of each public name, as one page.
+"""Writes docs/reference/client.md: what `help()` says of each public name, as one page.
 
 python .build/reference.py
 """
@@ -17,15 +17,15 @@ from stub import find
 from coord import client
 from coord.client import testing
 
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "client-reference.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "client.md"
 
 HEAD = """\
 # Client reference
 
 All public names of `coord.client` and of its test kit, as `help(client.Client.lock)` tells of them.
-[The guide](client.md) says what to take; most begins with [connect](#connect) and the
+[The guide](../guide/first-steps.md) says what to take; most begins with [connect](#connect) and the
 [Client](#client) that it gives. Calls are those of Trio; in
-[asyncio and threads](threads-and-asyncio.md) they have the same names and arguments.
+[asyncio and threads](../guide/flavours.md) they have the same names and arguments.
 """
 
 

@@ -1,4 +1,4 @@
-"""The server of coord. docs/architecture.md describes its layers."""
+"""The server of coord. docs/design/architecture.md describes its layers."""
 
 import os
 

@@ -77,7 +77,7 @@ class ReplicaConfig:
 
 @frozen
 class Config:
-    """A replica's configuration file. Each field is a key that docs/configuration.md explains.
+    """A replica's configuration file. docs/reference/configuration.md explains each key.
 
     `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only when a new
     ensemble first starts. Afterwards the configuration in the replicated log overrides them.

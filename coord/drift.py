@@ -16,7 +16,7 @@ from coord.state.genesis import Settings
 
 _ANOTHER_SUPER: Final = (
     'the ensemble has another (if its password is lost, see "A forgotten super password" in'
-    " operations.md)"
+    " docs/operating/changing.md)"
 )
 
 

@@ -8,11 +8,12 @@ DEPLOYMENT = ROOT / "docs" / "deployment"
 """What operators take as it is."""
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
-    for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))
+    for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
 }
 
 
 def page(name: str) -> str:
+    """The text of a page, such as `guide/locks`."""
     return PAGES[f"docs/{name}.md"]
 
 

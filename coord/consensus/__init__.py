@@ -1,7 +1,7 @@
 """Agreement on a log of opaque entries, without I/O, clock or chance.
 
-The protocol is Zab with flexible quorums, for any number of replicas. `docs/protocol.md` explains
-it with an example. Read the modules in this order:
+The protocol is Zab with flexible quorums, for any number of replicas. `docs/design/protocol.md`
+explains it with an example. Read the modules in this order:
 
 - `checks`: which quorum each decision needs.
 - `log`, `messages` and `journal`: what a replica stores and sends.

@@ -1,4 +1,4 @@
-"""The data folder of one replica: its lock, its identity and its trees. See docs/storage.md.
+"""The data folder of one replica: its lock, its identity and its trees. See docs/design/storage.md.
 
 A tree is a subfolder with the znodes. A snapshot arrives as a new tree, and the log records which
 tree is valid. coord refuses a folder that holds foreign files, other than `lost+found` and the

@@ -4,7 +4,7 @@ The log also records which folder holds the valid tree, because a snapshot arriv
 A write is an LMDB transaction, or a *frame*: a small record appended to the write-ahead file. The
 next transaction moves the entries of all frames into LMDB. The *flush mark* is a small file that
 records the last flushed write. A start needs it to tell a torn write from a damaged one
-(docs/storage.md).
+(docs/design/storage.md).
 
 Rules
 

@@ -2,7 +2,7 @@
 
 The *flush mark* is a file that records the last flushed write. A *frame* is a small write that went
 to the write-ahead file instead of LMDB. LMDB's two *meta pages* point to its last two transactions.
-`recovery` decides what the findings mean: see docs/storage.md.
+`recovery` decides what the findings mean: see docs/design/storage.md.
 """
 
 import mmap

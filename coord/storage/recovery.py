@@ -6,7 +6,7 @@ many frames after it were flushed.
 
 An unreadable write is *damaged* if the mark or a later frame proves that it was flushed. It may
 have been acknowledged, so it is never dropped. Any other unreadable write is *torn*, and is
-dropped. The step numbers are those of docs/storage.md; step 1 locks the folder.
+dropped. The step numbers are those of docs/design/storage.md; step 1 locks the folder.
 """
 
 import shlex

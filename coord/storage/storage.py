@@ -1,4 +1,4 @@
-"""One replica's data folder, log and tree, opened together. See docs/storage.md.
+"""One replica's data folder, log and tree, opened together. See docs/design/storage.md.
 
 Rules
 

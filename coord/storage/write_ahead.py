@@ -1,7 +1,7 @@
 """The write-ahead file, which holds the log's newest small writes until LMDB takes them over.
 
 A small LMDB transaction changes seven scattered pages. So a small write is appended here instead,
-as one checksummed record: a *frame*. See docs/storage.md.
+as one checksummed record: a *frame*. See docs/design/storage.md.
 
 Rules
 

@@ -26,7 +26,7 @@ def written(rows, quorums):
 
 
 def test_a_state_table_and_a_quorum_table_are_explained(tmp_path):
-    [content] = blocks(page("quorums"), "toml")
+    [content] = blocks(page("operating/quorums"), "toml")
     assert "{1,2} Yes A" in explain(tmp_path, content).output
     broken = explain(tmp_path, written(("C A A", "B B A"), {"R0": MAJORITIES}))
     assert "A and B are decided: a rule was broken" in broken.output

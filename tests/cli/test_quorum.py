@@ -179,8 +179,12 @@ def test_a_time_alone_is_one_in_hours(written):
 
 def test_the_pages_delays_give_the_figures_that_stand_below_them(tmp_path):
     path = tmp_path / "delays.txt"
-    path.write_text(page("quorums").partition("# two sites, 20 ms apart\n")[2].partition("```")[0])
-    _, _, sentence = " ".join(page("quorums").split()).partition("With the delays above, ")
+    path.write_text(
+        page("operating/quorums").partition("# two sites, 20 ms apart\n")[2].partition("```")[0]
+    )
+    _, _, sentence = " ".join(page("operating/quorums").split()).partition(
+        "With the delays above, "
+    )
     for text in ("majority", "simple L=4 R=2"):
         assert f"`{text}`" in sentence
         found = told("check", text, "--replicas", "5", "--delays", str(path))

@@ -19,7 +19,7 @@ from tests.pages import blocks, page
 KIT = testing.__doc__ or ""
 EXAMPLES = [
     textwrap.dedent(KIT[KIT.index("    import pytest") : KIT.index("A test controls")]),
-    *(block for block in blocks(page("client"), "python") if "pytest" in block),
+    *(block for block in blocks(page("guide/testing"), "python") if "pytest" in block),
 ]
 
 

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from coord.client.logs import LibraryLog
-from tests.pages import ROOT
+from tests.pages import ROOT, page
 
 
 class KeptLines(logging.Handler):
@@ -86,7 +86,7 @@ def test_a_program_with_a_module_client_has_that_logger_to_itself(heard, monkeyp
 
 
 def test_every_logger_of_the_library_has_both_names_and_is_in_the_manual():
-    manual = (ROOT / "docs" / "client.md").read_text()
+    manual = page("reference/client-details")
     for path in (ROOT / "client").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""

@@ -46,7 +46,7 @@ DOCUMENTED = (
     "characters above U+FFFF in ACLs, and in what `sync` repeats",
     "null paths, impossible counts, bad UTF-8 outside of paths, a `multiRead` of writes",
 )
-"""What is not drawn, or made the same: it stands so in docs/zookeeper-differences.md."""
+"""What is not drawn, or made the same: it stands so in docs/moving/differences.md."""
 _SYNC = RandomStep(frames.SYNC)
 
 TICK_MS = TIMEOUT_MS // 20

@@ -21,4 +21,4 @@ def test_random_requests_get_the_replies_that_zookeeper_gives(addresses, seed):
 
 
 def test_what_is_not_compared_is_documented():
-    assert [each for each in DOCUMENTED if each not in page("zookeeper-differences")] == []
+    assert [each for each in DOCUMENTED if each not in page("moving/differences")] == []

@@ -25,7 +25,7 @@ async def main():
 
 trio.run(main)
 """
-"""What client.md says to put the shorter examples into."""
+"""What the guide says to put the shorter examples into."""
 FRAMEWORKS = ("celery", "fastapi", "flask")
 """What a project may do without; `.[dev]` has them."""
 FIRST, *EXAMPLES = [
@@ -80,7 +80,11 @@ def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_n
 
 
 def test_what_stands_beside_kazoo_is_there():
-    rows = [row.split(" | ")[1] for row in page("from-kazoo").splitlines() if row.startswith("| `")]
+    rows = [
+        row.split(" | ")[1]
+        for row in page("moving/from-kazoo").splitlines()
+        if row.startswith("| `")
+    ]
     named = set(re.findall(r"\bzk\.(\w+)\(", "".join(rows)))
     assert len(named) > 20
     assert not {name for name in named if not hasattr(Client, name)}

@@ -69,7 +69,7 @@ def compiled_in(project):
 
 
 def test_what_is_built_from_a_checkout_knows_its_commit_and_so_does_an_archive(project):
-    manual = {"docs/client.md", "docs/deployment/Containerfile"}
+    manual = {"docs/README.md", "docs/deployment/Containerfile"}
     (project / "docs" / "deployment").mkdir(parents=True)
     for name in manual:
         (project / name).write_text("# The client library\n")

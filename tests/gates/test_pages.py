@@ -12,7 +12,7 @@ from coord.config import Config, ReplicaConfig, load
 from coord.status import admin_pages
 from coord.status.four_letter_words import figures
 from coord.status.status import Status
-from tests.pages import DEPLOYMENT, PAGES, ROOT, blocks, page
+from tests.pages import PAGES, ROOT, blocks, page
 from tests.replica.ensemble import ServedEnsemble
 
 SHARED_OPTIONS = {"--help", "--hosts"}
@@ -25,8 +25,9 @@ def anchors(text):
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_the_readme_names_every_page():
-    assert [name for name in PAGES if f"({name})" not in PAGES["README.md"]] == ["README.md"]
+def test_the_index_names_every_page():
+    missing = {name for name in PAGES if f"({name.removeprefix('docs/')})" not in page("README")}
+    assert missing == {"README.md", "docs/README.md"}
 
 
 def test_a_package_index_shows_the_example_of_the_readme():
@@ -38,10 +39,10 @@ def test_a_package_index_shows_the_example_of_the_readme():
 def leads_somewhere(name, target):
     """Whether a link of a page has a page at its end, and a heading if it names one."""
     path, _, anchor = target.partition("#")
-    found = (ROOT / name).parent / path if path else ROOT / name
-    if found.parent == DEPLOYMENT:
+    found = ((ROOT / name).parent / path if path else ROOT / name).resolve()
+    if found.suffix != ".md":
         return found.is_file()
-    text = PAGES.get(found.resolve().relative_to(ROOT).as_posix())
+    text = PAGES.get(found.relative_to(ROOT).as_posix())
     return text is not None and (not anchor or anchor in anchors(text))
 
 
@@ -58,7 +59,7 @@ def test_a_configuration_of_the_pages_loads(tmp_path):
         for block in blocks(text, "toml"):
             tomllib.loads(block)
     path = tmp_path / "replica.toml"
-    path.write_text(blocks(page("operations"), "toml")[0])
+    path.write_text(blocks(page("operating/install"), "toml")[0])
     assert load(path).id == 1
 
 
@@ -78,7 +79,7 @@ def options(command):
 
 
 def test_each_command_has_a_section_with_all_its_options():
-    introduction, *sections = re.split("^## ", page("command-line"), flags=re.MULTILINE)
+    introduction, *sections = re.split("^## ", page("reference/commands"), flags=re.MULTILINE)
     for command, option in options(main):
         headed = [each for each in sections if f"`coord {command}`" in each.partition("\n")[0]]
         [section] = headed if command else [introduction]
@@ -108,7 +109,7 @@ def test_a_command_that_a_page_names_is_there():
 
 
 def test_each_configuration_key_is_explained():
-    rows = re.findall(r"^\| (`.*?`) \|", page("configuration"), re.MULTILINE)
+    rows = re.findall(r"^\| (`.*?`) \|", page("reference/configuration"), re.MULTILINE)
     explained = {key for row in rows for key in re.findall(r"`(\w+)`", row)}
     keys = {field.name for record in (Config, ReplicaConfig) for field in attrs.fields(record)}
     assert keys - explained == set()
@@ -122,7 +123,7 @@ def test_each_metric_is_explained():
         r"^# TYPE (\w+)", admin_pages.page("/metrics", status).body.decode(), re.MULTILINE
     )
     told = [re.sub(r"\d+", "N", name) for name, _value in figures(status)]
-    explained = re.findall(r"`(\w+)(…?)`", page("monitoring"))
+    explained = re.findall(r"`(\w+)(…?)`", page("reference/metrics-and-log"))
     whole = {name for name, more in explained if not more}
     begun = tuple(name for name, more in explained if more)
     missing = {

@@ -50,7 +50,7 @@ def test_a_tool_finds_nothing(arguments):
 
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mypy"]["files"]
-    programs = blocks(page("programs") + page("threads-and-asyncio"), "python")
+    programs = blocks(page("guide/programs") + page("guide/flavours"), "python")
     for number, program in enumerate(programs):
         if "celery" not in program:  # it has no types
             (tmp_path / f"program_{number}.py").write_text(program)

@@ -98,7 +98,7 @@ def everything_public(flavour):
 def programs():
     folder = ROOT / "tests" / "client" / "flavours"
     yield "usage", (folder / "usage.py").read_text()
-    for number, program in enumerate(blocks(page("programs"), "python")):
+    for number, program in enumerate(blocks(page("guide/programs"), "python")):
         if "kazoo" not in program:
             yield f"page_{number}", program
     for flavour in FLAVOURS:

@@ -1,4 +1,4 @@
-"""The ways of a write and of a read: as docs/architecture.md lists them, and never backwards."""
+"""The ways of a write and of a read: as the architecture page lists them, and never backwards."""
 
 import gc
 import re
@@ -88,7 +88,9 @@ def way_of(request: bytes) -> TracedCalls:
 def listed(heading: str) -> list[tuple[str, list[str]]]:
     """The rows of the tables under a heading: each file, with its calls."""
     section = (
-        page("architecture").split(f"## {heading}, from socket to socket")[1].split("\n## ")[0]
+        page("design/architecture")
+        .split(f"## {heading}, from socket to socket")[1]
+        .split("\n## ")[0]
     )
     rows = re.findall(r"(?m)^\| \d+ \| (.*?) \| `(.*?)` \|", section)
     return [(file, re.findall("`(.*?)`", names)) for names, file in rows]

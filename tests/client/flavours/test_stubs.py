@@ -137,7 +137,7 @@ def test_the_programs_that_type_checkers_accept_run(flavour):
 
 
 def test_those_programs_use_all_of_the_client_that_the_page_does():
-    ours = [each for each in blocks(page("programs"), "python") if "kazoo" not in each]
+    ours = [each for each in blocks(page("guide/programs"), "python") if "kazoo" not in each]
     used = r"\b(?:zk|held|client|term|queue|claim|both|web)\.(\w+)"
     flavours = {"asyncio", "blocking", "shared"}
     assert set(re.findall(used, "".join(ours))) - flavours <= set(re.findall(r"\.(\w+)", PROGRAMS))
