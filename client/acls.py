@@ -1,9 +1,9 @@
 """ACLs as users write them: a list of `Acl`, or a text in the form of zkCli.sh."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
-from coord.lazy import lazy_pattern
 from coord.wire.numbers import PERMISSION_OF, Permission
 from coord.wire.records import Acl, Id
 
@@ -13,7 +13,7 @@ OPEN_ACL = (Acl(Permission.ALL, Id("world", "anyone")),)
     await zk.create("/jobs/8", b"resize 8", acl=OPEN_ACL)
 """
 
-_ENTRY: Final = lazy_pattern(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
+_ENTRY: Final = re.compile(r"\s*([^:,]+):(.*?):([^:,]*?)\s*(?:,|$)")
 """An id may hold colons and commas, as a digest and a certificate's name do."""
 
 

@@ -28,7 +28,7 @@ from coord.client.logs import LibraryLog
 from coord.client.session import Prove
 from coord.duration import seconds_of
 from coord.frozen import frozen
-from coord.lazy import LazyModule, lazy_pattern
+from coord.lazy import LazyModule
 from coord.location import located
 from coord.pem import Renewed, client_context, pem_faults
 from coord.textfile import read_toml
@@ -109,11 +109,11 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
 
 
 PORT: Final = 2181
-_BETWEEN: Final = lazy_pattern(r"[\s,;]+")
+_BETWEEN: Final = re.compile(r"[\s,;]+")
 _AROUND: Final = "\"'`\ufeff"
 """Stray quotes and the byte order mark, which pasted text may have."""
-_SCHEME: Final = lazy_pattern(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
-_ANY_SCHEME: Final = lazy_pattern(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
+_SCHEME: Final = re.compile(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
+_ANY_SCHEME: Final = re.compile(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
 _SETTING: Final = (
     r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove"
     r"|default_acl|release_on_crash)="
@@ -126,9 +126,9 @@ _SLIPS: Final = {
     r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": "only looks like a separator",
 }
 """Likely mistakes in a chroot. A znode's name may contain them, but they must then be escaped."""
-_UNSEEN: Final = lazy_pattern("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
+_UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
 """Characters that Python calls printable, but that are invisible or replace undecodable bytes."""
-_SERVICE: Final = lazy_pattern(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
+_SERVICE: Final = re.compile(r"_[^.]+\._(tcp|udp)\..+", re.IGNORECASE)
 
 
 @frozen
@@ -345,7 +345,7 @@ PREFIX: Final = "COORD_"
 _NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
 """After the prefix, these begin variables that are not client settings: those of builds, tests and
 replicas, and those that `coord lock` and similar commands pass to their child."""
-_OF_A_SERVICE: Final = lazy_pattern(
+_OF_A_SERVICE: Final = re.compile(
     r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)"
 )
 """The variables of a Kubernetes or Docker service. `_ours` tells *_PORT and *_NAME by value."""

@@ -4,6 +4,7 @@ An unknown key is an error, because it may be a misspelling. So are a duplicate 
 for a number, and NaN, which JSON does not have.
 """
 
+import json
 import math
 import operator
 import sys
@@ -23,7 +24,7 @@ from coord.client.errors import PicklableError
 from coord.client.formats import from_json, from_toml, to_json, to_toml
 from coord.duration import seconds_of
 from coord.frozen import frozen
-from coord.lazy import LazyModule, json
+from coord.lazy import LazyModule
 
 if TYPE_CHECKING:
     import dataclasses

@@ -9,11 +9,10 @@ from coord.client.logs import LibraryLog
 from coord.client.operations import CONFIG
 from coord.client.servers import ServerList
 from coord.client.watches import Watch
-from coord.lazy import lazy_pattern
 from coord.wire.address import Address
 from coord.wire.errors import ZooKeeperError
 
-SERVER = lazy_pattern(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
+SERVER = re.compile(r"^server\.\d+=(\[.*?\]|[^:]*):.*;(?:(.*):)?(\d+)$", re.MULTILINE)
 """Captures a member's peer host, its client host if given, and its client port."""
 
 _log = LibraryLog("ensemble")

@@ -1,11 +1,11 @@
 """JSON and TOML: between bytes and dicts, lists and the like."""
 
+import json
 import math
 import re
 from collections.abc import Iterator
 from typing import Any
 
-from coord.lazy import json
 from coord.textfile import decoded, toml_of
 
 

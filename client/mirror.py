@@ -30,13 +30,13 @@ reads a znode's data again only if the Stat shows that they have changed.
 """
 
 import enum
+import re
 import weakref
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from coord.client.znodes import Nodes, Stat, Tree, Znode, child_of, is_mark, parent_of, writing
 from coord.frozen import define
-from coord.lazy import lazy_pattern
 from coord.wire.numbers import EventType
 
 NEEDS_MAX = 10_000
@@ -45,7 +45,7 @@ NEEDS_MAX = 10_000
 PATIENCE = 2
 """The passes without a state after which a cut may omit new znodes (rule 6)."""
 
-_SEQUENTIAL = lazy_pattern(r"0\d{9}$")
+_SEQUENTIAL = re.compile(r"0\d{9}$")
 
 
 def is_sequential(path: str) -> bool:

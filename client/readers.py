@@ -10,6 +10,7 @@ A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with J
    in znodes which not everybody may read.
 """
 
+import json
 import math
 import re
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -30,7 +31,6 @@ from coord.client.session import Session
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import frozen
-from coord.lazy import json
 from coord.wire.errors import NoAuth, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode, Permission, WatcherType
 from coord.wire.records import Id

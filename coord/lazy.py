@@ -1,14 +1,13 @@
-"""Defers the import of modules and the compilation of patterns that few programs use."""
+"""Defers the import of modules that few programs use."""
 
 import gc
 import os
-import re
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 _IMPORTING: Final = threading.RLock()
 """A fork waits for this lock. Otherwise it could copy another thread's unfinished import, for which
@@ -36,30 +35,6 @@ class LazyModule:
         found = getattr(module, attribute)
         setattr(self, attribute, found)
         return found
-
-
-class _LazyPattern:
-    """A pattern that is compiled at its first use, because that takes 0.3 ms."""
-
-    def __init__(self, pattern: str | bytes, flags: int = 0) -> None:
-        self.pattern = pattern
-        self._flags = flags
-
-    def __getattr__(self, attribute: str) -> Any:
-        if attribute.startswith("_"):  # `copy` asks for such names before `__init__` has run
-            raise AttributeError(attribute)
-        found = getattr(re.compile(self.pattern, self._flags), attribute)
-        setattr(self, attribute, found)
-        return found
-
-
-if TYPE_CHECKING:
-    import json as json
-
-    lazy_pattern = re.compile
-else:
-    json = LazyModule("json")
-    lazy_pattern = _LazyPattern
 
 
 @contextmanager

@@ -9,9 +9,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from coord.lazy import lazy_pattern
-
-_VARIABLE: Final = lazy_pattern(r"\$(\$|\w+|\{[^}]*\})")
+_VARIABLE: Final = re.compile(r"\$(\$|\w+|\{[^}]*\})")
 
 
 def located(text: str) -> Path:

@@ -17,18 +17,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.consensus.epochs import REPLICA_MAX
-from coord.lazy import lazy_pattern
 from coord.location import located
 from coord.replica.origin import REQUEST_BYTES_MAX
 from coord.textfile import read_text
 from coord.wire.connection import COMMANDS
 from coord.wire.frames import FRAME_BYTES_MAX
 
-_ZK_KEY: Final = lazy_pattern(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
-_COORD_KEY: Final = lazy_pattern(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
-_PROPERTY: Final = lazy_pattern(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
-_SERVER: Final = lazy_pattern(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
-_SECURITY_KEY: Final = lazy_pattern(
+_ZK_KEY: Final = re.compile(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
+_COORD_KEY: Final = re.compile(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
+_PROPERTY: Final = re.compile(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
+_SERVER: Final = re.compile(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
+_SECURITY_KEY: Final = re.compile(
     r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
     r"client\.portUnification|portUnification|the secure port .*",
     re.IGNORECASE,
@@ -37,17 +36,17 @@ _ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
 _DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
 _DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
 _MAX_BUFFER: Final = "jute.maxbuffer"
-_FLAG: Final = lazy_pattern(
+_FLAG: Final = re.compile(
     r"""(?<!\w)-D["']?((?:zookeeper|jute|znode|fsync|readonlymode|java\.security\.auth)\.[\w.-]+)"""
     r"""(?:=\\?["']?((?:\$\{[^}\s]*\}|[^\s"'\\;}])*))?"""
 )
 """A flag of Java that ZooKeeper reads."""
 _FROM_FLAGS: Final = (_DIGEST_ALG, "readonlymode.enabled")
 """The keys that a flag may stand for. `jute.maxbuffer` has its own rules."""
-_ASSIGNMENT: Final = lazy_pattern(
+_ASSIGNMENT: Final = re.compile(
     r"""(?<![^\s;])(\w+)\+?=((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;"'\\])*)""", re.DOTALL
 )
-_VARIABLE: Final = lazy_pattern(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
+_VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
 _SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
 """The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)

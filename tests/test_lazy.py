@@ -1,17 +1,8 @@
 """What is loaded at its first use works in threads, after a fork and after an upgrade."""
 
-import copy
-import re
 import shutil
 
-from coord.lazy import lazy_pattern
 from tests.ensemble.commands import ROOT, run_python
-
-
-def test_a_pattern_is_the_one_that_re_compiles():
-    pattern = copy.deepcopy(lazy_pattern(r"a(\d+)", re.IGNORECASE))
-    assert [pattern.fullmatch("A12")[1], pattern.fullmatch("b")] == ["12", None]
-
 
 THREADS = """
 import typing

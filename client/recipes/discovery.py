@@ -17,6 +17,7 @@ its own failures.
 """
 
 import hashlib
+import json
 import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -31,7 +32,6 @@ from coord.client.calls import Calls
 from coord.client.scopes import scope
 from coord.client.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.frozen import define, frozen
-from coord.lazy import json
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
 """How an instance is picked: in turn, at random, the least busy, or always the same for a key.

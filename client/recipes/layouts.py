@@ -39,7 +39,6 @@ from types import MappingProxyType
 from typing import Literal, NamedTuple, TypeVar
 
 from coord.client.znodes import new_marker
-from coord.lazy import lazy_pattern
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 """Which library's names the contenders use. "coord" is seen by all, the others by their own.
@@ -124,7 +123,7 @@ class Layout(NamedTuple):
         return self._replace(aliases=_EXACT.aliases)
 
 
-BARE_KAZOO = lazy_pattern("[0-9a-f]{32}")
+BARE_KAZOO = re.compile("[0-9a-f]{32}")
 """kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
 
 _OURS = "[0-9a-f]{32}-[0-9a-f]{16}"
@@ -151,13 +150,11 @@ _KINDS: dict[str, Kind] = {
     "upgrade-": "upgrade",
 }
 
-_OUR_LINE = lazy_pattern(rf"\n({_OURS}-(|read-|upgrade-)(-?\d{{10,}}))(?=\n)")
-_OTHER_LINE = lazy_pattern(rf"\n(?!{_OURS})(.+)")
-_THEIRS = lazy_pattern(
-    "(up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-)" + _NUMBER
-)
-_DOUBTFUL = lazy_pattern(r"(?!_c_).*(lock|latch)-\d+")
-_LEAVES_NOTHING = lazy_pattern(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
+_OUR_LINE = re.compile(rf"\n({_OURS}-(|read-|upgrade-)(-?\d{{10,}}))(?=\n)")
+_OTHER_LINE = re.compile(rf"\n(?!{_OURS})(.+)")
+_THEIRS = re.compile("(up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-)" + _NUMBER)
+_DOUBTFUL = re.compile(r"(?!_c_).*(lock|latch)-\d+")
+_LEAVES_NOTHING = re.compile(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
 
 
 def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], set[str]]:
@@ -192,7 +189,7 @@ _COORD = Layout(
         "read": "{marker}-{session:016x}-read-",
         "upgrade": "{marker}-{session:016x}-upgrade-",
     },
-    lazy_pattern(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
+    re.compile(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
     {"": "write", "read-": "read", "upgrade-": "upgrade"},
     dashes=False,
     container=True,
@@ -216,7 +213,7 @@ def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) 
     creates the parent once and then relies on it.
     """
     prefixes = {kind: prefix + tag for tag, kind in reversed([*tags.items()])}
-    pattern = lazy_pattern(f"({'|'.join(tags)}){_NUMBER}")
+    pattern = re.compile(f"({'|'.join(tags)}){_NUMBER}")
     return Layout(prefixes, pattern, tags, dashes=is_curator, container=is_curator, sign=_PLAIN)
 
 
@@ -259,8 +256,8 @@ SEEN: dict[LayoutName, Layout] = {
 }
 """The layouts by which `describe_lock` parses contenders of every kind."""
 
-_GO = lazy_pattern(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
-_UUID4 = lazy_pattern("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
+_GO = re.compile(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
+_UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
 
 
 def may_be_go(name: str) -> bool:
@@ -326,7 +323,7 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
     ),
 }
 
-_OF_A_HOLD = lazy_pattern(
+_OF_A_HOLD = re.compile(
     f"/{_OURS}(-|__)"  # contenders and permits
     "|/[0-9a-f]{32}(-permit|__party__)$"
     r"|/[0-9a-f]{32}(-up)?__r?lock__\d{10}$"
@@ -334,9 +331,9 @@ _OF_A_HOLD = lazy_pattern(
 )
 
 _BESIDE = {
-    lazy_pattern(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
-    lazy_pattern(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
-    lazy_pattern(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
+    re.compile(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
+    re.compile(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
+    re.compile(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
 }
 """Names that an application might use too -> a nearby znode that only the recipe creates."""
 

@@ -14,11 +14,11 @@ takes a lease that is still held. The holder finds out at its next renewal.
 """
 
 import datetime
+import json
 
 from coord.client.calls import Calls
 from coord.client.recipes import multi
 from coord.client.znodes import Znode
-from coord.lazy import json
 from coord.wire.multi import MultiOperation
 
 NAME = "lease_holder"

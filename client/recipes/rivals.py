@@ -6,6 +6,7 @@ raises ValueError if another kind has a holder there. Of two that come together,
 the other. A lease begins under the lock at its path, so it waits for a lock's holder instead.
 """
 
+import re
 from collections.abc import Collection
 
 from coord.client.calls import Calls
@@ -13,7 +14,6 @@ from coord.client.recipes import lease_holder
 from coord.client.recipes.layouts import BARE_KAZOO, SWEEPS, LayoutName
 from coord.client.recipes.leftovers import Place
 from coord.client.session import Session
-from coord.lazy import lazy_pattern
 
 _PERMITS: dict[LayoutName, tuple[str, str]] = {
     "coord": ("permits", rf"(?!{SWEEPS})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
@@ -21,7 +21,7 @@ _PERMITS: dict[LayoutName, tuple[str, str]] = {
 }
 """The child under which a library keeps its permits, and their names. A lock may be there too."""
 
-_TERM = lazy_pattern("term-[0-9a-f]{32}")
+_TERM = re.compile("term-[0-9a-f]{32}")
 
 
 def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
@@ -39,7 +39,7 @@ async def semaphore_at(
     for library, (child, pattern) in _PERMITS.items():
         if library != but and child in names:
             permits = await calls.names(f"{path}/{child}", session)
-            if any(map(lazy_pattern(pattern).fullmatch, permits)):
+            if any(map(re.compile(pattern).fullmatch, permits)):
                 return library
     if but == "kazoo" or not any(map(BARE_KAZOO.fullmatch, names)):
         return None

@@ -14,6 +14,7 @@ A Go program whose znode was deleted may still wait for an earlier znode, and th
 again. The guard is deleted `QUIET_MS` after the last moment at which such a wait could end.
 """
 
+import json
 from contextlib import suppress
 from typing import Self
 
@@ -27,7 +28,6 @@ from coord.client.recipes.layouts import LOCKS, Contender, is_surely_go, may_be_
 from coord.client.recipes.leftovers import Place
 from coord.client.recipes.order import Listing
 from coord.frozen import frozen
-from coord.lazy import json
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import MultiOperation
 

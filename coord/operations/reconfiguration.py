@@ -24,7 +24,6 @@ import attrs
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.consensus.epochs import REPLICA_MAX
-from coord.lazy import lazy_pattern
 from coord.quorums import QuorumError, parse
 from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES, Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
@@ -33,11 +32,11 @@ from coord.wire.requests import ReconfigRequest
 
 MEMBERS_MAX: Final = 100
 """More than any real ensemble has. A request could name thousands."""
-_KEYS: Final = lazy_pattern(
+_KEYS: Final = re.compile(
     r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=|digest_algorithm=)"
 )
-_SERVER: Final = lazy_pattern(r"server\.(\d{1,3})\s*=\s*(\S+)")
-_DISK: Final = lazy_pattern(r"server\.(\d{1,3})\.disk\s*=\s*new")
+_SERVER: Final = re.compile(r"server\.(\d{1,3})\s*=\s*(\S+)")
+_DISK: Final = re.compile(r"server\.(\d{1,3})\.disk\s*=\s*new")
 _ROLES: Final = {
     "": MemberRole.VOTER,
     "participant": MemberRole.VOTER,

@@ -17,6 +17,7 @@ first release, which cannot apply them. A member that is away can be removed.
 """
 
 import contextlib
+import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
@@ -28,7 +29,6 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.node import Backlogged, Node, NotLeading
 from coord.consensus.role import Flow
-from coord.lazy import lazy_pattern
 from coord.operations.ensemble import is_for_listening, server_line
 from coord.operations.machine import StateMachine
 from coord.operations.reconfiguration import (
@@ -66,7 +66,7 @@ STEADY_MS: Final = 2000
 """A new disk is readmitted when it has answered for this long without interruption."""
 RIVAL_STEADY_MS: Final = 20_000
 """The same for a disk that appeared while another one with its id was connected."""
-_HEIR: Final = lazy_pattern(r"leader=(\d{1,3})")
+_HEIR: Final = re.compile(r"leader=(\d{1,3})")
 """A request to hand the lead over to a replica. It comes in the `joining` field of an ALTER."""
 _ROLES: Final = {
     MemberRole.VOTER: "votes",

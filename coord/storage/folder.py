@@ -7,6 +7,7 @@ like.
 
 import json
 import os
+import re
 import shlex
 import shutil
 from collections.abc import Iterator
@@ -15,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from coord import unix
-from coord.lazy import lazy_pattern
 from coord.storage.environment import (
     DATA,
     FOLDER_MODE,
@@ -36,11 +36,11 @@ HISTORY: Final = "history"
 IDENTITY: Final = "identity.json"
 _IDENTITY_UNFINISHED: Final = "identity.json.new"
 """An interrupted first start of an earlier release leaves this file."""
-_TREE: Final = lazy_pattern(r"tree\.(\d+)")
+_TREE: Final = re.compile(r"tree\.(\d+)")
 
 _LOST_DISKS: Final = "lost-disks.json"
 
-_OF_NEW_VOLUME: Final = lazy_pattern(
+_OF_NEW_VOLUME: Final = re.compile(
     r"\..*|lost\+found|a?quota\.(user|group)|System Volume Information|\$RECYCLE\.BIN|myid"
 )
 """What new volumes and home folders hold, and the `myid` of a ZooKeeper server that never ran."""
