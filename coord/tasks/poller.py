@@ -39,10 +39,6 @@ class Poller:
         self.share_bytes = RECEIVE_BYTES
         """The most bytes to read from one client: all ready sockets share one budget per poll."""
 
-    def fileno(self) -> int:
-        """Return a descriptor that is readable when any handler is ready; -1 if none exists."""
-        return self._readiness.fileno()
-
     def until_ready(self) -> Awaitable[None]:
         """Let other tasks run until a handler is ready."""
         return until_ready(self._readiness)

@@ -3,12 +3,11 @@
 The choice depends on what Python offers, not on the system's name. Only epoll has to be fast.
 """
 
-import math
 import os
 import select
 import selectors
 import sys
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import trio
 
@@ -19,7 +18,7 @@ WRITE: Final = 0x04
 BROKEN: Final = 0x08 | 0x10
 """These are epoll's bits. Elsewhere, a broken socket is ready for whatever it is watched for."""
 TURN_S: Final = 0.005
-"""How long a wait may block Trio's thread if it cannot see whether Trio has work."""
+"""How long poll and select may block Trio's thread."""
 _ALL: Final = 1 << 30
 """No limit on events. With a limit, a poll that only waits would change whom the next one
 reports."""
@@ -114,76 +113,12 @@ async def until_ready(readiness: Readiness) -> None:
     if (descriptor := readiness.fileno()) >= 0:
         await trio.lowlevel.wait_readable(descriptor)
         return
-    await trio.lowlevel.checkpoint()
-    while not _wait_in_trios_stead(readiness):
+    while True:  # poll and select have no descriptor that Trio could wait for
         await trio.lowlevel.checkpoint()
-
-
-def _wait_in_trios_stead(readiness: Readiness) -> bool:
-    """Block until Trio has work or a descriptor is ready. Return whether one is ready."""
-    free_s = seconds_free()
-    trios = descriptor_of_trio()
-    if trios is None:
-        return bool(readiness.poll(min(free_s, TURN_S), _ALL))
-    readiness.register(trios, READ)
-    try:
-        return any(each != trios for each, _events in readiness.poll(min(free_s, 60.0), _ALL))
-    finally:
-        readiness.unregister(trios)
-
-
-class Doze:
-    """Lets an idle replica wait in the kernel while no other Trio task needs the thread.
-
-    That bypasses Trio's scheduler, one pass of which costs 0.25 ms on cold processor caches: more
-    than handling a heartbeat or a ping. Create this object in the task that waits.
-    """
-
-    def __init__(self, descriptor: int) -> None:
-        self._trios = descriptor_of_trio() if hasattr(select, "epoll") else None
-        self._both: Any = None
-        if self._trios is not None and hasattr(select, "poll"):
-            self._both = select.poll()
-            self._both.register(descriptor, READ)
-            self._both.register(self._trios, READ)
-
-    def wait(self, wait_ms: int) -> bool:
-        """Wait for the descriptor, at most `wait_ms`. Return False as soon as Trio has work."""
-        if self._both is None or not (free_ms := seconds_free() * 1000):
-            return False
-        ready = self._both.poll(math.ceil(min(wait_ms, free_ms)))
-        return self._trios not in dict(ready) if ready else wait_ms < free_ms
-
-
-def seconds_free() -> float:
-    """Return how long no other task needs Trio's thread, unless an outside event arrives.
-
-    This reads Trio's internals. Its public statistics miss tasks that the scheduler is about to
-    run, and cost a fifth of an idle replica's time. They are the fallback if the internals change.
-    """
-    try:
-        current: Any = trio.lowlevel.current_task()
-        scheduler = current._runner  # noqa: SLF001
-        for task in scheduler.tasks:
-            if task._next_send_fn is not None:  # noqa: SLF001
-                return 0.0
-        deadline: float = scheduler.deadlines.next_deadline()
-    except AttributeError:
         others = trio.lowlevel.current_statistics()
         free_s = 0.0 if others.tasks_runnable else others.seconds_to_next_deadline
-        return max(0.0, min(TURN_S, free_s))
-    return deadline if deadline == math.inf else max(0.0, deadline - trio.current_time())
-
-
-def descriptor_of_trio() -> int | None:
-    """Return the descriptor that is readable when a socket, signal or thread wakes a Trio task.
-
-    Trio has no public name for it. If a release moves it, waiting only becomes more costly.
-    """
-    try:
-        return int(trio.lowlevel.current_task()._runner.io_manager._epoll.fileno())  # type: ignore[attr-defined,unused-ignore]  # noqa: SLF001
-    except AttributeError:
-        return None
+        if readiness.poll(max(0.0, min(TURN_S, free_s)), _ALL):
+            return
 
 
 RING: Final = (1).to_bytes(8, sys.byteorder)

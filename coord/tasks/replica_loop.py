@@ -19,7 +19,6 @@ from coord.tasks.checkpointer import Checkpointer
 from coord.tasks.chores import Chores
 from coord.tasks.disk_waits import DiskWaits
 from coord.tasks.poller import Poller
-from coord.tasks.readiness import Doze
 from coord.tasks.writer import Writer
 
 BUSY_MS: Final = 10
@@ -74,7 +73,6 @@ class ReplicaLoop:
         self.round(0.0)
         started()
         replica, linger_s, yielded_ms = self._replica, 0.0, clock_ms()
-        doze = Doze(self._poller.fileno())
         while not self._is_stopping:
             has_more = self.round(linger_s)
             is_idle = replica.idleness.is_idle
@@ -86,8 +84,7 @@ class ReplicaLoop:
             elif not is_idle and (self._was_ready or not linger_s):
                 linger_s = LINGER_S
             else:
-                if not (is_idle and doze.wait(self._left_ms)):
-                    await self._sleep()
+                await self._sleep()
                 linger_s, yielded_ms = 0.0, clock_ms()
             if self._last_round_ms - yielded_ms > BUSY_MS:
                 await trio.lowlevel.checkpoint()

@@ -9,7 +9,6 @@ from contextlib import ExitStack, closing
 import pytest
 import trio
 
-from coord.tasks import readiness as module
 from coord.tasks.readiness import READ, RING, WRITE, open_bell, open_readiness, until_ready
 
 
@@ -51,13 +50,7 @@ def test_more_than_a_round_may_serve_take_turns(watcher):
         assert sorted(served) == sorted(end.fileno() for end in ends)
 
 
-@pytest.mark.parametrize("knows_trio", [True, False])
-def test_other_tasks_threads_and_deadlines_go_on_while_one_waits(
-    watcher, pair, knows_trio, monkeypatch
-):
-    if not knows_trio:
-        monkeypatch.setattr(module, "descriptor_of_trio", lambda: None)
-
+def test_other_tasks_threads_and_deadlines_go_on_while_one_waits(watcher, pair):
     async def come_late():
         await trio.sleep(0.01)
         await trio.to_thread.run_sync(pair[1].send, b"x")

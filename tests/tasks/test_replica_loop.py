@@ -47,7 +47,6 @@ def loop_of(replica, writers=(), *, filling=False, overloaded=False):
     poller = SimpleNamespace(wait=lambda _s: [], serve=lambda _ready: None, flush_all=lambda: None)
     log = SimpleNamespace(note=lambda: None)
     checkpointer = SimpleNamespace(keep=lambda *_arguments: filling, overloaded=overloaded)
-    poller.fileno = lambda: 0
     loop: Any = ReplicaLoop
     return loop(replica, poller, log, writers, checkpointer)
 
