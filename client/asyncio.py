@@ -37,7 +37,9 @@ class SharedAsyncioClient(EarlySharing, shared_class(ASYNCIO)):  # type: ignore[
         return shared, (self._config,)  # unpickles as the other process's own shared client
 
 
-def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> client.Client:
+def shared(
+    hosts: str | ClientConfig | None = None, **overrides: Unpack[Overrides]
+) -> client.Client:
     """Return the client that all event loops of this process share for these settings.
 
         zk = client.asyncio.shared("host:2181")

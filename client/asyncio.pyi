@@ -138,7 +138,7 @@ from typing import Unpack
 _Result = TypeVar("_Result")
 _T = TypeVar("_T")
 
-def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=..., session: ExportedSession | None=None, open_stream: OpenStream=..., clock: Clock=..., wait: bool=True, **overrides: Unpack[Overrides]) -> AbstractAsyncContextManager[Client]:
+def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Instrument]=..., session: ExportedSession | None=None, open_stream: OpenStream=..., clock: Clock=..., wait: bool=True, **overrides: Unpack[Overrides]) -> AbstractAsyncContextManager[Client]:
     """Keep a session while a block runs.
 
         async with client.asyncio.connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
@@ -149,7 +149,9 @@ def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=...,
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.
 
-    hosts: a connection string, a URL, or a configuration: see `ClientConfig`.
+    hosts: a connection string, a URL, or a configuration: see `ClientConfig`. None: COORD_HOSTS and
+        the other variables of `ClientConfig.from_env`; without COORD_HOSTS, this machine's
+        `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
         new session, with another id. The holds of a killed client are released after the session's
@@ -160,7 +162,8 @@ def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=...,
         then wait for the connection, and `zk.config` can start from its `cache_file`.
     overrides: fields of `ClientConfig`; they take precedence over `hosts`.
 
-    Raises ClientConfigError with all faults of the settings, and Away after `connect_timeout`."""
+    Raises ClientConfigError with all faults of the settings. Raises Away after `connect_timeout`,
+    and at once if nothing names the servers and no `coord dev` answers."""
 
 def entered(manager: AbstractAsyncContextManager[_Result]) -> AbstractAsyncContextManager[_Result]:
     """Enter a Trio context manager, such as the test kit, from asyncio.
@@ -168,7 +171,7 @@ def entered(manager: AbstractAsyncContextManager[_Result]) -> AbstractAsyncConte
     async with client.asyncio.entered(testing.ensemble()) as servers, servers.connect() as zk:
         await zk.create("/a")"""
 
-def shared(hosts: str | ClientConfig, **overrides: Unpack[Overrides]) -> Client:
+def shared(hosts: str | ClientConfig | None=None, **overrides: Unpack[Overrides]) -> Client:
     """Return the client that all event loops of this process share for these settings.
 
         zk = client.asyncio.shared("host:2181")

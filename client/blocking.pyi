@@ -131,7 +131,7 @@ _Result = TypeVar("_Result")
 _Settings = TypeVar("_Settings")
 _T = TypeVar("_T")
 
-def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=..., session: ExportedSession | None=None, open_stream: OpenStream=..., clock: Clock=..., wait: bool=True, **overrides: Unpack[Overrides]) -> AbstractContextManager[Client]:
+def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Instrument]=..., session: ExportedSession | None=None, open_stream: OpenStream=..., clock: Clock=..., wait: bool=True, **overrides: Unpack[Overrides]) -> AbstractContextManager[Client]:
     """Keep a session while a block runs.
 
         with client.blocking.connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
@@ -142,7 +142,9 @@ def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=...,
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.
 
-    hosts: a connection string, a URL, or a configuration: see `ClientConfig`.
+    hosts: a connection string, a URL, or a configuration: see `ClientConfig`. None: COORD_HOSTS and
+        the other variables of `ClientConfig.from_env`; without COORD_HOSTS, this machine's
+        `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
         new session, with another id. The holds of a killed client are released after the session's
@@ -153,7 +155,8 @@ def connect(hosts: str | ClientConfig, *, instruments: Iterable[Instrument]=...,
         then wait for the connection, and `zk.config` can start from its `cache_file`.
     overrides: fields of `ClientConfig`; they take precedence over `hosts`.
 
-    Raises ClientConfigError with all faults of the settings, and Away after `connect_timeout`."""
+    Raises ClientConfigError with all faults of the settings. Raises Away after `connect_timeout`,
+    and at once if nothing names the servers and no `coord dev` answers."""
 
 class _Kit(Protocol):
     async def elected(self) -> int: ...
@@ -177,7 +180,7 @@ def entered(manager: AbstractAsyncContextManager[_T]) -> AbstractContextManager[
     with client.blocking.entered(testing.ensemble()) as servers, servers.connect() as zk:
         zk.create("/a")"""
 
-def shared(hosts: str | ClientConfig, *, wait: bool=True, **overrides: Unpack[Overrides]) -> Client:
+def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, **overrides: Unpack[Overrides]) -> Client:
     """Return the client that all threads of this process share for these settings.
 
         zk = client.blocking.shared("host:2181")
@@ -191,6 +194,7 @@ def shared(hosts: str | ClientConfig, *, wait: bool=True, **overrides: Unpack[Ov
     ends. You may pass it to a child of `multiprocessing`. Its queues, counters and similar objects
     may be module globals too.
 
+    hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`."""
 
 class Barrier:

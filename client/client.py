@@ -25,6 +25,7 @@ from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
 from coord.client.config_watch import ConfigOptions, ConfigWatch
 from coord.client.connection import PendingRequest
 from coord.client.conversion import JSON, Codec
+from coord.client.development import GuessedHosts, config_of, demand_dev
 from coord.client.ending import PROCESS
 from coord.client.ensemble import follow
 from coord.client.errors import Away
@@ -785,7 +786,7 @@ class ConnectOptions(Overrides, total=False):
 
 @scope
 async def connect(
-    hosts: str | ClientConfig,
+    hosts: str | ClientConfig | None = None,
     *,
     instruments: Iterable[Instrument] = (),
     session: ExportedSession | None = None,
@@ -804,7 +805,9 @@ async def connect(
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.
 
-    hosts: a connection string, a URL, or a configuration: see `ClientConfig`.
+    hosts: a connection string, a URL, or a configuration: see `ClientConfig`. None: COORD_HOSTS and
+        the other variables of `ClientConfig.from_env`; without COORD_HOSTS, this machine's
+        `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
         new session, with another id. The holds of a killed client are released after the session's
@@ -815,11 +818,12 @@ async def connect(
         then wait for the connection, and `zk.config` can start from its `cache_file`.
     overrides: fields of `ClientConfig`; they take precedence over `hosts`.
 
-    Raises ClientConfigError with all faults of the settings, and Away after `connect_timeout`.
+    Raises ClientConfigError with all faults of the settings. Raises Away after `connect_timeout`,
+    and at once if nothing names the servers and no `coord dev` answers.
     """
     refuse_odd_session(session)
     refuse_odd_flags(wait=wait)
-    config = attrs.evolve(ClientConfig.of(hosts), **overrides)
+    config = config_of(hosts, overrides)
     async with running(config, instruments, session, open_stream, clock) as zk:
         loop = zk._calls.loop  # noqa: SLF001
         if wait:
@@ -840,6 +844,8 @@ async def running(
 ) -> AsyncIterator[Client]:
     """Run a client's tasks during a block that begins without waiting for a connection."""
     steady_trio()
+    if isinstance(config.hosts, GuessedHosts):
+        await demand_dev(config.hosts)
     uses_dns = open_stream is open_any
     if config.tls is not None:
         open_stream = encrypted(open_stream, config.tls)

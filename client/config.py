@@ -368,6 +368,11 @@ def _settings_in(
     return found, sorted(unknown)
 
 
+def hosts_variable(environ: Mapping[str, str]) -> str:
+    """Return the value of COORD_HOSTS; "" if it is not set or blank."""
+    return _unquoted(environ.get(f"{PREFIX}HOSTS", ""))
+
+
 def _unquoted(text: str, *, is_secret: bool = False) -> str:
     """Return a text without the blanks and quotes around it; a secret keeps its blanks."""
     bare = text.strip("\r\n" if is_secret else None)
@@ -661,6 +666,17 @@ class Overrides(TypedDict, total=False):
     close_timeout: float | str
     connect_timeout: float | str | None
     default_acl: Sequence[Acl | str] | str | None
+
+
+def overridden(config: ClientConfig, overrides: Overrides) -> ClientConfig:
+    """Apply the keywords of `connect`. An unknown one raises TypeError, as in any call."""
+    known = Overrides.__optional_keys__
+    for name in sorted(overrides.keys() - known):
+        near = {"timeout": ["session_timeout", "connect_timeout"], "auth_data": ["auth"]}.get(name)
+        near = near or difflib.get_close_matches(name, known, 1)
+        way = f"write {' or '.join(near)}" if near else f"it has {', '.join(sorted(known))}"
+        raise TypeError(f"connect() has no setting {name!r}: {way}")
+    return attrs.evolve(config, **overrides)
 
 
 # The environment and URLs give flat names and untyped texts.

@@ -10,7 +10,6 @@ from contextvars import Context
 from functools import partial, wraps
 from typing import Any, Self, Unpack, get_origin, get_type_hints
 
-import attrs
 import trio
 from outcome import Value
 
@@ -18,6 +17,7 @@ from coord.client import Away, Client, ClientConfig, connect, ending
 from coord.client.bridge import TrioThread, trio_thread
 from coord.client.client import running
 from coord.client.config import Overrides
+from coord.client.development import config_of
 from coord.client.ending import FORGETTERS, notice_fork
 from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
@@ -73,9 +73,9 @@ class Sharing:
     """Enters the block of `connect` on behalf of the process, and stays in it until `close`."""
 
     @classmethod
-    def of(cls, hosts: str | ClientConfig, overrides: Overrides) -> Self:
+    def of(cls, hosts: str | ClientConfig | None, overrides: Overrides) -> Self:
         """Return the shared client for these settings."""
-        config = attrs.evolve(ClientConfig.of(hosts), **overrides)
+        config = config_of(hosts, overrides)
         found: Self = _clients.setdefault((cls, config), cls(config))
         return found
 
@@ -162,7 +162,9 @@ class EarlySharedClient(EarlySharing, SharedClient):
 _clients: dict[tuple[type, ClientConfig], Any] = {}
 
 
-def shared(hosts: str | ClientConfig, *, wait: bool = True, **overrides: Unpack[Overrides]) -> Any:
+def shared(
+    hosts: str | ClientConfig | None = None, *, wait: bool = True, **overrides: Unpack[Overrides]
+) -> Any:
     """Return the client that all threads of this process share for these settings.
 
         zk = client.blocking.shared("host:2181")
@@ -176,6 +178,7 @@ def shared(hosts: str | ClientConfig, *, wait: bool = True, **overrides: Unpack[
     ends. You may pass it to a child of `multiprocessing`. Its queues, counters and similar objects
     may be module globals too.
 
+    hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.
     """
     return (SharedClient if wait else EarlySharedClient).of(hosts, overrides)
