@@ -5,7 +5,6 @@ import errno
 import json
 import math
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -15,6 +14,7 @@ import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import chain, filterfalse, islice
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any, NoReturn
@@ -26,6 +26,7 @@ import trio
 import coord
 from coord import unix
 from coord.cli.console import WRONG, give_up
+from coord.cli.dev_hints import uses, with_port
 from coord.cli.guardian import KILL
 from coord.cli.guarding import GuardianProcess, start_guardian
 from coord.cli.hangups import Hangups
@@ -47,6 +48,9 @@ ENDS_WITHIN_S = 5.0
 PEER_PORT_OFFSET = 2888 - 2181
 """ZooKeeper's usual distance between client port and peer port."""
 CONSOLE_PORT_OFFSET = 1000
+PORT_MAX = 64000
+PORTS_TRIED = 200
+"""The search for a free --port gives up after this many candidates."""
 _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 _PR_SET_PDEATHSIG = 1
 _ENDING = (signal.SIGINT, signal.SIGTERM)
@@ -55,13 +59,19 @@ _quoted = partial(json.dumps, ensure_ascii=False)  # TOML quotes a string as JSO
 
 @click.command(context_settings=BEFORE_COMMAND)
 @option("--replicas", default=3, type=click.IntRange(1, 15), help="The number of replicas.")
-@option("--quorums", default="majority", help="The quorum system.")
+@option("--quorums", default="majority", help="The quorum system; see `coord quorum`.")
 @option("--data", type=PATH, help="Keep the data in this folder instead of a temporary one.")
 @option("--host", default="127.0.0.1", help="The address to listen on; ::1 for IPv6.")
-@option("--port", default=2181, type=click.IntRange(1, 64000), help="Replica 1's client port.")
+@option(
+    "--port",
+    default=2181,
+    type=click.IntRange(1, PORT_MAX),
+    help="The client port of replica 1. The other replicas take the next ports.",
+)
 @flag("--ttl", help="Permit znodes with a time to live.")
-@flag("--console", help="Serve a web page that shows the ensemble.")
-@option("--super-password", help="Have a super user, which `coord backup --follow` needs.")
+@flag("--console", help="Serve the web console at each replica, also with COMMAND or --host.")
+@option("--super-password", help="Create a super user with this password, for `coord backup`.")
+@flag("-v", "--verbose", help="Show the replicas' log, not only their warnings.")
 @log_options
 @command_argument()
 def dev(
@@ -69,21 +79,20 @@ def dev(
 ) -> None:
     """Run a local ensemble for development until Ctrl-C, or as long as COMMAND runs.
 
+    Without COMMAND and on loopback, it also serves the web console, in which you can edit znodes.
+
     COMMAND finds the addresses in COORD_HOSTS. Its exit status becomes that of `coord dev`.
     """
-    try:
-        parse(quorums, range(1, replicas + 1))
-    except QuorumError as error:
-        _refuse(f"--quorums {excerpt(quorums)}: {error}")
-    try:
-        first = Address.parse(f"[{options['host'].strip('[]')}]:{options['port']}")
-    except ValueError as error:
-        _refuse(f"--host: {error}")
-    clients = _free_addresses(first, 0, replicas)
-    peers = _free_addresses(first, PEER_PORT_OFFSET, replicas)
-    consoles = _free_addresses(first, CONSOLE_PORT_OFFSET, replicas if options["console"] else 0)
+    first = _checked(options["host"], options["port"], quorums, replicas)
+    clients, peers, consoles = _free_addresses(first, replicas, has_consoles=options["console"])
+    no_console = ""
+    if first.is_loopback and not command and not consoles:
+        place = Address(first.host, first.port + CONSOLE_PORT_OFFSET)
+        if _is_free(place):
+            consoles = [place]
+        else:
+            no_console = f"No console: port {place.port} is in use. Another --port moves it."
     rules = _rules(quorums, options["super_password"], ttl=options["ttl"])
-    log = [f"--log-{name}={options[f'log_{name}']}" for name in ("level", "format")]
     # With COORD_DEV a replica tells `client.development` that it belongs to `coord dev`.
     environment = os.environ | {"PYTHONPATH": _python_path(), "COORD_DEV": "1"}
     environment |= {} if data else {SCRATCH: "1"}
@@ -96,14 +105,26 @@ def dev(
             hangups.keep_nohup()
         try:
             with ensemble:
-                ensemble.start(log, environment)
+                ensemble.start(_log_options(options), environment)
                 if command:
                     sys.exit(trio.run(_run_beside, command, ensemble))
-                print(_greeting(ensemble), flush=True)
+                print(_greeting(ensemble, no_console, is_asked=options["console"]), flush=True)
                 ensemble.wait()
         except _EndedError as ended:
             sys.exit(128 + ended.args[0] if command else 0)
     sys.exit(1)  # all replicas have exited by themselves
+
+
+def _checked(host: str, port: int, quorums: str, replicas: int) -> Address:
+    """Return the first client address. Exit if it or the quorum system is invalid."""
+    try:
+        parse(quorums, range(1, replicas + 1))
+    except QuorumError as error:
+        _refuse(f"--quorums {excerpt(quorums)}: {error}")
+    try:
+        return Address.parse(f"[{host.strip('[]')}]:{port}")
+    except ValueError as error:
+        _refuse(f"--host: {error}")
 
 
 def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
@@ -114,23 +135,49 @@ def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
     return rules
 
 
-def _free_addresses(first: Address, offset: int, count: int) -> list[Address]:
-    """Return consecutive addresses from `offset` ports above `first`. Exit if one is in use."""
-    host, ports = first.host, range(first.port + offset, first.port + offset + count)
-    for port in ports:
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((host, port))
-            except OSError as error:
-                if error.errno != errno.EADDRINUSE:
-                    _refuse(f"--host {host}: {error.strerror}")
-                is_bound = False
-            else:
-                is_bound = True
-        if not is_bound or _accepts(host, port):
-            _refuse(f"port {port} on {host} is in use; choose other ports with --port")
-    return [Address(host, port) for port in ports]
+def _log_options(options: Mapping[str, Any]) -> list[str]:
+    """Return the replicas' log options: only warnings, unless the user asks for a log."""
+    context, names = click.get_current_context(), ("log_level", "log_format")
+    sources = {context.get_parameter_source(name) for name in names}
+    is_quiet = not options["verbose"] and sources == {click.core.ParameterSource.DEFAULT}
+    level = "warning" if is_quiet else options["log_level"]
+    return [f"--log-level={level}", f"--log-format={options['log_format']}"]
+
+
+def _addresses(host: str, port: int, replicas: int) -> list[list[Address]]:
+    """Return the addresses for clients, for peers and for consoles, if --port is `port`."""
+    offsets = (0, PEER_PORT_OFFSET, CONSOLE_PORT_OFFSET)
+    return [[Address(host, port + offset + n) for n in range(replicas)] for offset in offsets]
+
+
+def _free_addresses(first: Address, replicas: int, *, has_consoles: bool) -> list[list[Address]]:
+    """Like `_addresses`, but exit with a command that has free ports if one is in use."""
+    host = first.host
+    clients, peers, consoles = _addresses(host, first.port, replicas)
+    needed = [clients, peers, consoles if has_consoles else []]
+    if busy := next(filterfalse(_is_free, chain(*needed)), None):
+        above = range(first.port + 10, PORT_MAX + 1, 10)
+        for port in islice(chain(above, range(2181, first.port, 10)), PORTS_TRIED):
+            if all(map(_is_free, chain(*_addresses(host, port, replicas)))):
+                way = f": {with_port(port)}"
+                break
+        else:
+            way = " with --port"
+        _refuse(f"port {busy.port} on {host} is in use; choose other ports{way}")
+    return needed
+
+
+def _is_free(place: Address) -> bool:
+    with socket.socket(socket.AF_INET6 if ":" in place.host else socket.AF_INET) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((place.host, place.port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                way = "a --port above 1023" if error.errno == errno.EACCES else "another --host"
+                _refuse(f"cannot listen on {place}: {error.strerror}; choose {way}")
+            return False
+    return not _accepts(place.host, place.port)
 
 
 def _accepts(host: str, port: int) -> bool:
@@ -202,9 +249,12 @@ class _Ensemble:
             self.pause(0.05)
             for line in self._exits():  # the replica has printed its reason
                 self.stop()
-                _refuse(line)
+                _refuse(f"{line} during the start; its log above says why")
             if time.monotonic() > deadline:
-                _refuse(f"the ensemble did not serve within {SERVES_WITHIN_S:.0f} s")
+                _refuse(
+                    f"the replicas did not begin to serve within {SERVES_WITHIN_S:.0f} s; run again"
+                    " with --verbose to see what they wait for"
+                )
 
     def wait(self) -> None:
         """Report each replica that exits, without restarting it. Return when all have exited."""
@@ -245,8 +295,10 @@ class _Ensemble:
             f"id = {own}",
             f"data_dir = {_quoted(str(folder).replace('$', '$$'))}",
             *self.rules,
-            *[f'admin_address = "{place}"' for place in self.consoles[own - 1 : own]],
         ]
+        for console in self.consoles[own - 1 : own]:
+            lines.append(f'admin_address = "{console}"')
+            lines += ['console_editors = ["*"]'] if console.is_loopback else []
         for place, (client, peer) in enumerate(zip(self.clients, self.peers, strict=True), 1):
             lines += ["\n[[replicas]]", f"id = {place}", f'peer = "{peer}"', f'client = "{client}"']
         return "\n".join(lines) + "\n"
@@ -283,19 +335,20 @@ def _prepare_replica(guard: GuardianProcess | None) -> None:
         _prctl(_PR_SET_PDEATHSIG, KILL)
 
 
-def _greeting(ensemble: _Ensemble) -> str:
-    shown = "".join(f"Console: http://{place}/console\n" for place in ensemble.consoles[:1])
+def _greeting(ensemble: _Ensemble, no_console: str, *, is_asked: bool) -> str:
+    """Scripts wait for the first or the last line, and read the hosts and the pids."""
     pids = ", ".join(f"replica {n}: pid {each.pid}" for n, each in ensemble.processes.items())
-    program = "coord" if shutil.which("coord") else f"{sys.executable} -m coord"
-    return (
-        f"Serving on {ensemble.hosts}\n{shown}"
-        f"({pids})\n"
-        "Try, in another terminal:\n"
-        f"  {program} status --hosts {ensemble.hosts}\n"
-        f"  {program} shell --hosts {ensemble.hosts} -- create /hello world\n"
-        f"  {program} shell --hosts {ensemble.hosts} -- get /hello\n"
-        "Any ZooKeeper client can use these addresses. Ctrl-C ends the ensemble."
-    )
+    lines = [
+        f"Serving on {ensemble.hosts}",
+        f"({pids})",
+        "Try, in another terminal:",
+        *(f"  {line}" for line in uses(ensemble.clients)),
+        "Any ZooKeeper client can use these addresses. Ctrl-C ends the ensemble.",
+    ]
+    places = ensemble.consoles
+    if console := f"Console: http://{places[0]}/console" if places else no_console:
+        lines.insert(1 if is_asked else 2, console)  # the pids stay in the line that scripts know
+    return "\n".join(lines)
 
 
 def _refuse(sentence: str) -> NoReturn:
@@ -325,11 +378,12 @@ def _folder(data: Path | None, replicas: int) -> Iterator[Path]:
             data.mkdir(0o700, parents=True, exist_ok=True)
             kept = _replicas_kept(data)
         except OSError as error:
-            _refuse(f"no folder for the data: {error}; name one with --data")
+            _refuse(f"cannot use the folder for the data: {error}; name another one with --data")
         # With another --replicas, the replicas would wait forever for the original members.
         if kept not in (0, replicas):
             _refuse(
-                f"{data} has the data of an ensemble of {kept}: start it with --replicas {kept}"
+                f"{data} holds the data of an ensemble of {kept} replicas, not {replicas}: start it"
+                f" with --replicas {kept}, or name another folder with --data"
             )
         yield data
 

@@ -1,5 +1,6 @@
 """Builds the site at the admin address: the console, and the pages for monitoring."""
 
+import os
 import random
 import socket
 from contextlib import suppress
@@ -51,6 +52,8 @@ class AdminSite:
         takes_posts = bool(config.console_editors)
         self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
         self._monitoring = monitoring
+        self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
+        """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
         self._neighbours = Neighbours(replica, listeners.client_context)
         self._console = Console(
             replica,
@@ -78,6 +81,9 @@ class AdminSite:
             await self._neighbours.ask_for_clients()
         if found := self._console.page(request):
             return found if isinstance(found, Page) else await in_turns(found)
+        is_guarded = self._is_unasked and request.path.startswith("/commands")
+        if is_guarded and not self._console.rules.is_own(request.host):
+            return Page(403, "text/plain", b"open this page under localhost or an IP address\n")
         if not request.is_probe:
             self._monitoring.replica.reset_counts(request.path.removeprefix("/commands/"))
         return page(request.path, self._monitoring.status())

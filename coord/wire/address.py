@@ -57,6 +57,13 @@ class Address:
             return None
 
     @property
+    def is_loopback(self) -> bool:
+        """Whether the host is a loopback address or `localhost`. No name is resolved."""
+        if self.ip is None:
+            return self.host.lower().rstrip(".") in ("localhost", "127.1")
+        return self.ip.is_loopback
+
+    @property
     def is_wildcard(self) -> bool:
         """Whether the host is 0.0.0.0 or ::, which a server can listen on but nobody can dial."""
         return self.ip is not None and self.ip.is_unspecified

@@ -38,7 +38,7 @@ def dev(*options):
             assert lines[-1], lines
         text = "".join(lines)
         assert f"Serving on {hosts}" in text
-        assert "coord shell" in text
+        assert "coord lock" in text
         yield process, int(text.partition("pid ")[2].partition(")")[0]), hosts
         process.communicate(timeout=PATIENCE_S)
         assert process.returncode == 0

@@ -112,7 +112,7 @@ def test_a_replica_outlives_signals_throughout_its_start(tmp_path):
 
 
 def test_dev_and_its_replicas_open_their_log_anew(tmp_path):
-    with service(tmp_path, "dev", "--replicas", "1", "--port", str(dev_port(1))) as process:
+    with service(tmp_path, "dev", "-v", "--replicas", "1", "--port", str(dev_port(1))) as process:
         wait_for(lambda: "Ctrl-C" in process.output, "it serves")
         replica = int(process.output.partition("pid ")[2].partition(")")[0])
         rotate(process.pid, tmp_path / "output", replica)
