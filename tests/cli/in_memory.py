@@ -1,9 +1,12 @@
 """Runs commands in this process, against replicas in memory and on a virtual clock."""
 
+import pytest
 import trio
 import trio.testing
 from click.testing import CliRunner
 
+from coord.cli import member
+from coord.cli.reconfiguration import ReconfigClient
 from coord.client import testing
 
 SUPER = [("digest", "super:secret")]
@@ -50,3 +53,21 @@ class KitCommands:
             if self.inspect:
                 self.found = await self.inspect(zk)
         return outcome
+
+
+@pytest.fixture
+def kit(monkeypatch, with_super_user):
+    """Three voters. Replica 4 answers at its address, but never follows."""
+
+    async def asked(_place, _tls):
+        return {"coord_replica": "4"}
+
+    async def members(zk):
+        told = (await ReconfigClient(zk).look()).after
+        return f"{', '.join(f'{each.id} {each.role}' for each in told.members)}: {told.quorums}"
+
+    monkeypatch.setattr(member, "_asked", asked)
+    monkeypatch.setattr(member, "SILENCE_S", 1)
+    made = KitCommands(monkeypatch, 3, SUPER)
+    made.inspect = members
+    return made

@@ -1,21 +1,18 @@
-"""What `coord backup` and `coord restore` refuse, and in which words."""
+"""What `coord backup` writes, checks and refuses."""
 
-import io
 import json
-import os
-from contextlib import redirect_stdout, suppress
 from datetime import UTC, datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 import trio
 from click.testing import CliRunner
 
-from coord.cli import backup_file
-from coord.cli.backup import backup
-from coord.cli.backup_file import opened
+from coord.cli.backup import _report_damage, backup
 from coord.cli.restore import restore
+from coord.storage.archive_files import MISSING, Damage
 from coord.storage.rehearsal import note_rehearsal
-from coord.wire.errors import BadArguments, NoAuth, OperationTimeout
+from coord.wire.errors import NoAuth, OperationTimeout
 from tests.storage.test_archive_damage import flip, kept
 
 __all__ = ["kept"]
@@ -35,20 +32,6 @@ def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
         assert f"coord: {said}" in done.output
 
 
-def test_a_pipe_a_device_and_a_link_stay_what_they_are(tmp_path):
-    pipe, link, far = tmp_path / "pipe", tmp_path / "link", tmp_path / "far"
-    os.mkfifo(pipe)
-    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
-    link.symlink_to(far)
-    for path in (pipe, link):
-        with opened(str(path)) as file:
-            file.write(b"all of it")
-    assert os.read(reader, 100) == far.read_bytes() == b"all of it"
-    assert pipe.is_fifo()
-    assert link.is_symlink()
-    os.close(reader)
-
-
 def test_a_time_that_is_still_to_come_is_refused(tmp_path):
     """Who leaves out the zone of a clock ahead of UTC would else get the state of today."""
     ahead = datetime.now(UTC).astimezone(timezone(timedelta(hours=2)))
@@ -56,18 +39,6 @@ def test_a_time_that_is_still_to_come_is_refused(tmp_path):
     for at in (local, ahead.isoformat()):
         told = CliRunner().invoke(restore, [str(tmp_path), "none.toml", "--at", at]).output
         assert ("is in the future" in told) == (at == local)
-
-
-def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tmp_path):
-    path = tmp_path / "backup"
-    with opened(str(path)) as slow:
-        slow.write(b"begun first, ")
-        with opened(str(path)) as quick:
-            quick.write(b"ended first")
-        assert path.read_bytes() == b"ended first"
-        slow.write(b"ended last")
-    assert path.read_bytes() == b"begun first, ended last"
-    assert list(tmp_path.iterdir()) == [path]
 
 
 def test_a_stopped_replica_is_backed_up_to_standard_output_and_checked(kept, tmp_path):
@@ -85,37 +56,6 @@ def test_the_periods_of_a_folder_as_json(kept):
     assert (cut["is_cut"], cut["since"]) == (True, whole["since"])
     assert kept.logs[-1].name in cut["damage"]
     assert (cut["last"], cut["until_ms"]) == (whole["last"] - 4, whole["until_ms"] - 4000)
-
-
-@pytest.mark.parametrize(("is_seekable", "attempts"), [(True, 5), (False, 1)])
-async def test_a_download_is_tried_again_only_into_a_file(monkeypatch, is_seekable, attempts):
-    tried = []
-
-    async def lose_the_server(*_):
-        tried.append(1)
-        raise BadArguments
-
-    monkeypatch.setattr(backup_file, "_copy_once", lose_the_server)
-    target = io.BytesIO()
-    target.seekable = lambda: is_seekable
-    with pytest.raises(BadArguments):
-        await backup_file.copy(None, target, print)
-    assert len(tried) == attempts
-
-
-def test_a_failed_backup_leaves_the_one_before(tmp_path):
-    (path := tmp_path / "backup").write_bytes(b"yesterday")
-    with suppress(BadArguments), opened(str(path)) as file:
-        file.write(b"half")
-        raise BadArguments
-    assert path.read_bytes() == b"yesterday"
-
-
-def test_a_backup_to_standard_output_is_flushed_before_it_counts_as_written():
-    with io.TextIOWrapper(io.BufferedWriter(pipe := io.BytesIO())) as out, redirect_stdout(out):
-        with opened("-") as file:
-            file.write(b"all")
-        assert pipe.getvalue() == b"all"
 
 
 @pytest.mark.parametrize(
@@ -158,3 +98,17 @@ def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
     flip(kept.backups[0], kept.backups[0].stat().st_size - 50)
     [period] = json.loads(kept.check("--json").stdout)
     assert period["since"]["number"] == int(kept.backups[1].stem)
+
+
+@pytest.mark.parametrize(
+    ("name", "fault", "is_torn_end", "is_whole", "ending"),
+    [
+        ("1.backup", "is damaged", False, False, "is damaged"),
+        ("1.backup", MISSING, False, True, "can be restored without it"),
+        ("1.log", "is damaged", False, True, "can be restored without it"),
+        ("1.log", "ends within a record", True, True, "That is no damage"),
+    ],
+)
+def test_a_check_says_what_a_fault_costs(capsys, name, fault, is_torn_end, is_whole, ending):
+    assert _report_damage([Damage(Path(name), fault, is_torn_end)], []) is is_whole
+    assert capsys.readouterr().err.endswith(f"{ending}\n")

@@ -1,5 +1,6 @@
 """`coord config` writes only what the user has seen and approved."""
 
+import io
 from contextlib import suppress
 from functools import partial
 
@@ -7,7 +8,8 @@ import pytest
 import trio
 
 from coord.cli import config as module
-from coord.cli.config import config
+from coord.cli.config import _show, config
+from coord.cli.reviewing import confirm
 from coord.cli.servers import client_config
 from coord.cli.shell.nodes import parse_acl
 from coord.client import ConnectionLoss, NoAuth, NoNode, testing
@@ -357,3 +359,16 @@ def test_new_znodes_get_the_default_acl_and_their_values_are_hidden(kit, monkeyp
 def test_a_wait_without_readers_says_so(kit, options, status, last_line):
     ended, lines = kit.run(config, f"apply app /app --yes {options}")
     assert (ended, lines[-1].endswith(last_line)) == (status, True), lines
+
+
+@pytest.mark.parametrize("answer", ["", "\n", "n\n", "yikes\n"])
+def test_only_yes_confirms(monkeypatch, answer):
+    monkeypatch.setattr("sys.stdin", io.StringIO(f" Yes\r\n{answer}"))
+    confirm("Write?")
+    with pytest.raises(SystemExit, match="1"):
+        confirm("Write?")
+
+
+def test_an_empty_file_is_changed_and_neither_created_nor_deleted(capsys):
+    _show([("/a", b"", b"x", False), ("/b", b"x", b"", False), ("/c", None, b"", False)], [], {})
+    assert capsys.readouterr().out.endswith("1 to create, 2 to change\n")

@@ -1,11 +1,13 @@
 """The guardian's rules, one by one, without processes and without a clock."""
 
+import os
 import signal
 from types import SimpleNamespace
 
 import pytest
 
 from coord.cli.guardian import Guardian, clock
+from coord.cli.guarding import GuardianProcess
 
 
 @pytest.fixture
@@ -89,3 +91,29 @@ def test_its_clock_runs_on_while_the_machine_sleeps(monkeypatch):
     clocks = SimpleNamespace(CLOCK_MONOTONIC=1, CLOCK_BOOTTIME=7, clock_gettime=float)
     monkeypatch.setattr("coord.cli.guardian.time", clocks)
     assert clock() == clocks.CLOCK_BOOTTIME
+
+
+def test_the_guardian_reads_lines_that_arrive_in_pieces():
+    sent, pieces = [], iter([b"7", b"7\n", b""])
+    guardian = Guardian(1.0, lambda *what: sent.append(what))
+    assert guardian.watch(lambda _seconds: next(pieces)) == 1
+    assert sent == [(77, signal.SIGKILL)]
+
+
+def test_a_late_request_does_not_hide_that_the_guardian_had_to_act():
+    guardian = Guardian(1.0, lambda *_: None)
+    guardian.read(b"77")
+    guardian.read(b"100.0")
+    guardian.act(99.5)
+    guardian.read(b"end 100.0")
+    assert guardian.watch(lambda _seconds: b"done\n") == 1
+
+
+def test_only_a_guardian_that_is_dismissed_reports_no_loss():
+    with GuardianProcess() as guard:
+        assert os.getsid(guard._process.pid) == guard._process.pid, "Ctrl-C must not reach it"
+        assert guard.finish() is None
+    with GuardianProcess() as guard:
+        guard._process.kill()
+        guard._process.wait()
+        assert (guard.tell(77), guard.finish()) == (False, "its guardian ended")

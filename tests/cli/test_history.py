@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.cli.history import _gap_text, history
+from coord.cli.history import _gap_text, _last_time_or_zxid, history
 from coord.cli.reviewing import in_session
 from coord.history.changes import Gap
 from coord.history.reading import read_history
@@ -97,3 +97,8 @@ def test_a_revert_reads_and_writes_outside_the_chroot_of_the_hosts(kit, night, m
     monkeypatch.setattr("coord.cli.history.in_session", noted)
     words = f"revert /app --to 1 --yes --if-version 0 --hosts a:1/app --from {night.folder}"
     assert (kit.run(history, words)[0], chroots) == (0, ["", ""])
+
+
+def test_until_includes_all_of_a_whole_second():
+    times = ("2020-01-01T00:00:00", "2020-01-01T00:00:00.250")
+    assert [_last_time_or_zxid(each).time_ms - 1_577_836_800_000 for each in times] == [999, 250]

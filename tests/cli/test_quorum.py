@@ -6,8 +6,10 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.figures import examples
 from coord.cli.main import main
 from coord.cli.quorum import quorum, read_delays
+from coord.quorums import parse
 from tests.pages import page
 
 DELAYS = """\
@@ -234,3 +236,14 @@ def test_a_check_shows_election_and_replication_side_by_side():
     said = " ".join(run("check", "simple L=4 R=2", "--replicas", "5").split())
     assert "election replication minimal quorums 5 10 " in said
     assert "smallest 4 2 failures tolerated 1 3 " in said
+
+
+def test_a_list_of_quorums_says_when_there_are_more():
+    four, five = (parse("majority", range(1, count + 1)).replicates for count in (4, 5))
+    assert [examples(each).count("{") for each in (four, five)] == [4, 4]
+    assert [examples(each).endswith("…") for each in (four, five)] == [False, True]
+
+
+@pytest.mark.parametrize(("down", "status"), [("1", 0), ("1,2", 1), ("1-2", 2), ("1,x", 2)])
+def test_replicas_that_are_down_are_listed_with_commas(down, status):
+    assert CliRunner().invoke(quorum, ["whatif", "majority", "--down", down]).exit_code == status

@@ -3,17 +3,13 @@
 import json
 import socket
 from contextlib import ExitStack
-from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
-from coord.cli import own_host
-from coord.cli.servers import DEFAULT_HOSTS
-from coord.cli.status import status
-from coord.wire.address import Address
-from tests.cli import test_diagnosis
+from coord.cli.status import _share_by_votes, status
 from tests.ensemble.processes import has_ipv6, reserve_ports
+from tests.status import test_diagnosis
 
 
 @pytest.fixture
@@ -68,35 +64,7 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
     ]
 
 
-@pytest.mark.parametrize(
-    ("plain", "tls", "told", "reached"),
-    [
-        ("10.0.0.1:1", "0.0.0.0:2", "a:3", "10.0.0.1:1"),
-        ("0.0.0.0:1", None, "a:3", "127.0.0.1:1"),
-        (None, "0.0.0.0:2", "a:3", "a:3"),
-        (None, "0.0.0.0:2", "0.0.0.0:3", "127.0.0.1:2"),
-    ],
-)
-def test_where_this_hosts_replica_is_reached(plain, tls, told, reached):
-    plain, tls, told = (each and Address.parse(each) for each in (plain, tls, told))
-    config = SimpleNamespace(listen=plain, tls_client_address=tls, own=SimpleNamespace(client=told))
-    assert str(own_host._local_address(config)) == reached
-
-
-@pytest.mark.parametrize("is_dev_running", [True, False])
-def test_dev_comes_first_and_an_unreadable_file_is_named(
-    tmp_path, monkeypatch, capsys, is_dev_running
-):
-    (tmp_path / "bad.toml").write_text("id = ")
-    monkeypatch.setattr(own_host, "_files_of_processes", lambda: [tmp_path / "bad.toml"])
-    monkeypatch.setattr(own_host, "said_by", lambda *_: is_dev_running and {"coord_replica": "1"})
-    assert own_host.hosts_here(None) == (DEFAULT_HOSTS, None)
-    assert (f"{tmp_path}/bad.toml: " in capsys.readouterr().err) == (not is_dev_running)
-
-
-def test_without_proc_ps_finds_the_replicas(tmp_path, monkeypatch):
-    file = tmp_path / "a.toml"
-    file.touch()
-    listing = f"vim {file}\n/bin/coord serve --log-level info {file}\n".encode()
-    monkeypatch.setattr("subprocess.run", lambda *_, **__: SimpleNamespace(stdout=listing))
-    assert list(own_host._files_by_ps()) == [file]
+def test_the_share_of_the_fast_path_covers_all_replicas():
+    rows = [{"coord_entries_total": "10", "coord_entries_by_votes_total": n} for n in "28"]
+    assert ": 50 % of" in _share_by_votes([*rows, {"fault": "refused"}])
+    assert _share_by_votes([{"coord_entries_total": "10"}]) == ""

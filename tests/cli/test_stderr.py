@@ -161,3 +161,18 @@ def test_a_line_that_is_taken_in_parts_arrives_whole(monkeypatch, capfd):
     monkeypatch.setattr("coord.cli.stderr.os", SimpleNamespace(write=write))
     _write(b"one whole line\n")
     assert capfd.readouterr().err == "one whole line\n"
+
+
+def test_each_report_of_lost_lines_counts_only_the_new_ones():
+    with closing(StandardError()) as handler:
+        handler._lost = 3
+        assert handler._lost_lines().startswith(b"3 lines are lost")
+        handler._lost += 2
+        assert handler._lost_lines().startswith(b"2 lines are lost")
+
+
+def test_the_log_waits_for_its_last_lines_only_once():
+    handler = StandardError()
+    handler.close()
+    handler._thread = SimpleNamespace(join=lambda _seconds: pytest.fail("it waits again"))
+    handler.close()

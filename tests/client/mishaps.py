@@ -34,7 +34,7 @@ def strike(fake: Fake, kind: str, opcode: OpCode, number: int = 1) -> None:
 
 STRIDE = int(os.environ.get("COORD_MISHAPS", "6"))
 """Of the mishaps `everywhere` tests take one in so many. All of them:
-COORD_MISHAPS=1 python -m pytest tests/client/test_work.py (and likewise the other recipes)."""
+COORD_MISHAPS=1 python -m pytest tests/client/recipes"""
 
 
 def everywhere(opcodes: Sequence[OpCode], beside: str) -> Iterator[tuple[str, Mishap]]:
@@ -128,3 +128,8 @@ class Hunt:
                 fake.cut()
                 await trio.sleep(chance.uniform(0, 8))
                 fake.alone = set()
+
+
+# Beside others.
+def interfere(fake, theirs):
+    fake.tree.delete("/a") if theirs is None else fake.tree.put("/a", theirs)

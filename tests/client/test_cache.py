@@ -182,3 +182,43 @@ async def test_a_root_that_may_not_be_read_ends_the_block(fake, zk):
         fake.tree.put("/svc/a", b"secret")  # what may not be read below the root is left out
         await cache.sync()
         assert list(cache) == ["/"]
+
+
+async def test_a_task_that_waits_for_a_state_hears_of_the_end_of_the_block(zk):
+    async def wait(cache):
+        with pytest.raises(client.ClientClosed):
+            await cache.wait_until(len)
+
+    async with trio.open_nursery() as outside, zk.cache("/c") as cache:
+        outside.start_soon(wait, cache)
+        await until_quiet()
+
+
+async def test_a_sync_after_a_reconnect_does_not_trust_the_zxid_of_the_old_state(fake, zk):
+    await zk.create("/c/a/b/c", b"old", makepath=True)
+    async with zk.cache("/c") as cache:
+        cache._feed.mirror.zxid = 1 << 60  # as from the ensemble before a migration
+        fake.cut()
+        fake.tree.put("/c/a/b/c", b"new")
+        await cache.sync()
+        assert cache["/a/b/c"].data == b"new"
+
+
+async def test_a_cache_keeps_nothing_of_a_parent_that_has_gone(zk):
+    await zk.create("/a/b/c", makepath=True)
+    async with zk.cache("/a") as cache:
+        await zk.delete("/a/b", recursive=True)
+        await cache.sync()
+        assert cache.snapshot()._nodes.names == {}
+
+
+async def test_a_cache_on_an_old_server_removes_the_watches_that_only_it_needed(fake, zk):
+    fake.unknown = {OpCode.ADD_WATCH}
+    for path in ("/a", "/a/b", "/a/c"):
+        fake.tree.put(path, b"")
+    async with zk.watch("/a/c") as states:
+        async with zk.cache("/a"):
+            await anext(states)
+            assert fake.connections[-1].watched() == {"/a", "/a/b", "/a/c"}
+        await trio.sleep(2)
+        assert fake.connections[-1].watched() == {"/a/c"}

@@ -196,3 +196,9 @@ def test_a_programs_own_hook_by_predicate_comes_before_ours(kind):
     converter.register_unstructure_hook_func(lambda cls: cls is kind, lambda _: "written")
     codec = client.Codec(converter)
     assert (codec.decode(b"1", kind), codec.encode(1, kind)) == ("read", b'"written"')
+
+
+def test_a_literal_takes_its_choices_and_no_equal_value_of_another_type():
+    assert client.JSON.decode(b"1", Literal["a", 1]) == 1
+    with pytest.raises(client.BadData, match="'a' or 1 is needed, not True"):
+        client.JSON.decode(b"true", Literal["a", 1])

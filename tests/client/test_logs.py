@@ -4,6 +4,7 @@ import ast
 import logging
 import sys
 from logging.config import dictConfig
+from logging.handlers import BufferingHandler
 from types import ModuleType
 
 import pytest
@@ -93,3 +94,20 @@ def test_every_logger_of_the_library_has_both_names_and_is_in_the_manual():
             assert called != "logging.getLogger" or path.name == "logs.py", path
             if called == "LibraryLog" and node.args:
                 assert f"`{node.args[0].value}`" in manual, path
+
+
+def test_handlers_keep_their_own_levels_under_both_names_of_a_logger(monkeypatch):
+    errors, warnings = BufferingHandler(9), BufferingHandler(9)
+    errors.setLevel(logging.ERROR)
+    monkeypatch.setattr(logging.getLogger("coord.client.keeper"), "handlers", [errors])
+    monkeypatch.setattr(logging.getLogger("client.keeper"), "handlers", [warnings])
+    LibraryLog("keeper").warning("slow")
+    assert (len(errors.buffer), len(warnings.buffer)) == (0, 1)
+
+
+def test_a_line_that_has_no_handler_under_either_name_goes_to_the_last_resort(monkeypatch):
+    monkeypatch.setattr(logging, "lastResort", last := BufferingHandler(9))
+    for name in ("coord.client.keeper", "client.keeper"):
+        monkeypatch.setattr(logging.getLogger(name), "propagate", False)
+    LibraryLog("keeper").warning("slow")
+    assert [each.name for each in last.buffer] == ["coord.client.keeper"]

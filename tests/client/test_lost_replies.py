@@ -14,7 +14,7 @@ import trio
 from coord import client
 from coord.client import OPEN_ACL
 from coord.wire.numbers import OpCode
-from tests.client.mishaps import KINDS
+from tests.client.mishaps import KINDS, interfere
 
 UNKNOWN, EXISTS = client.OutcomeUnknown, client.NodeExists
 MARKED = {"sequence": True, "marked": True}
@@ -89,18 +89,6 @@ async def judge(fake, zk, lose, name):
 @pytest.mark.parametrize("lose", KINDS)
 async def test_what_is_said_of_a_write_is_true(fake, zk, lose, name):
     await judge(fake, zk, lose, name)
-
-
-async def test_put_many_does_not_repeat_a_write_that_was_applied(fake, zk):
-    fake.tree.put("/new", b"")
-    fake.drop_reply(CREATE)
-    await zk.put_many({"/new/a": b"1"})
-    assert fake.tree["/new/a"].version == 0
-
-
-# Beside others.
-def interfere(fake, theirs):
-    fake.tree.delete("/a") if theirs is None else fake.tree.put("/a", theirs)
 
 
 @pytest.mark.parametrize(
@@ -195,16 +183,6 @@ async def test_watches_are_removed_by_the_loss_itself(fake, zk):
     fake.drop_request(OpCode.REMOVE_WATCHES)
     await zk.remove_watches("/a")
     assert not await zk.check_watches("/a")
-
-
-@pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.CREATE2])
-@pytest.mark.parametrize("theirs", [b"theirs", None])
-async def test_a_put_undoes_nothing_that_came_after_it(fake, zk, opcode, theirs):
-    if opcode == OpCode.SET_DATA:
-        await zk.create("/a", b"1")
-    fake.drop_reply(opcode, lambda: interfere(fake, theirs))
-    with pytest.raises(client.OutcomeUnknown, match="put /a"):
-        await zk.put("/a", b"2")
 
 
 @pytest.mark.parametrize(
@@ -334,3 +312,11 @@ async def test_where_nothing_can_be_read_nothing_is_decided(fake, name, is_alone
         servers = fake.alone if is_alone else fake.down
         fake.drop_reply(opcode, then=lambda: servers.update({1, 2, 3}))
         assert await outcome(write(zk)) is UNKNOWN
+
+
+async def test_a_lost_delete_with_a_version_spares_a_znode_that_was_created_again(fake, zk):
+    await zk.create("/a")
+    fake.drop_reply(OpCode.DELETE, then=lambda: fake.tree.put("/a", b"another"))
+    with pytest.raises(client.OutcomeUnknown):
+        await zk.delete("/a", 0, idempotent=True)
+    assert "/a" in fake.tree

@@ -7,11 +7,13 @@ connection could. One seed is one run.
 import random
 from collections import deque
 from collections.abc import Callable
+from itertools import count
 
 import pytest
 
+from coord import client
 from coord.client import Stat
-from coord.client.mirror import Mirror, Need, ZnodeRead
+from coord.client.mirror import PATIENCE, Mirror, Need, ZnodeRead, is_sequential
 from coord.client.znodes import Tree, Znode
 from coord.operations.sessions import AttachRequest
 from coord.state.watches import WatchKind
@@ -212,3 +214,78 @@ def test_a_znode_that_came_and_went_is_not_read():
     while world.wire:
         world.receive()
     assert world.read_while_these_change() == {""}
+
+
+@pytest.mark.parametrize(
+    ("path", "is_read"), [("/zookeeper", False), ("/zookeeper/a", False), ("/zookeepers", True)]
+)
+def test_a_mirror_ignores_the_events_of_the_hidden_subtree(path, is_read):
+    mirror = Mirror(is_deep=True, has_data=True, hidden="/zookeeper")
+    mirror.begin()
+    mirror.found(mirror.next_read(), 1, client.Stat(*[0] * 11), b"", None)
+    mirror.change(EventType.NODE_DATA_CHANGED, path)
+    assert mirror.has_reads is is_read
+
+
+class NumberingServer(MirroredServer):
+    """Its events have zxids. `together` gives several changes the same one, as a multi does."""
+
+    together = None
+
+    def deliver(self, event, path, zxid):
+        change = EventType(event), path.decode()[2:] or "/", self.together or zxid
+        self.wire.append(lambda: self.mirror.change(*change))
+
+    def check(self):
+        pass
+
+    def round_trip(self, meanwhile):
+        while self.mirror.has_reads:
+            self.ask()
+        meanwhile()
+        self.read_while_these_change()
+
+
+@pytest.mark.parametrize("name", ["lock-{:010d}", "member-{}", "job-{}/part"])
+def test_new_names_that_live_for_less_than_a_round_trip_do_not_hold_up_the_states(name):
+    world, numbers = NumberingServer(0), count(1)
+
+    def pass_on():
+        for path in reversed([path for path, _ in world.tree.items("/r/busy")][1:]):
+            world.tree.delete(path)
+        new = f"/r/busy/{name.format(next(numbers))}"
+        world.put(new.removesuffix("/part"), *([new] if "/" in name else []))
+
+    world.put("/r", "/r/busy", "/r/rate")
+    world.settle()
+    for _ in range(3):
+        world.round_trip(pass_on)
+    world.put("/r/rate")
+    for _ in range(2 * PATIENCE + 4):
+        world.round_trip(pass_on)
+        tree = world.mirror.tree()
+        assert all(path.rpartition("/")[0] in ("", *tree) for path in tree), "an orphan"
+    assert tree["/rate"].data == world.tree["/r/rate"].data
+    world.settle()
+
+
+def test_a_transaction_that_replaces_znodes_is_not_split_for_the_sake_of_a_state():
+    world, numbers = NumberingServer(0), count(1)
+
+    def release():
+        world.together = number = next(numbers)
+        world.put(f"/r/file-{number}")
+        world.tree.delete(f"/r/file-{number - 1}")
+        world.remember()
+
+    world.put("/r", "/r/file-0")
+    world.settle()
+    for _ in range(10):
+        world.round_trip(release)
+        assert len(world.mirror.tree().children()) == 1
+    assert world.mirror.starved > PATIENCE
+
+
+def test_a_time_in_a_name_is_no_sequence_number():
+    assert is_sequential("/a/lock-0000000012")
+    assert not is_sequential("/a/release-1798280000")

@@ -1,85 +1,101 @@
-"""What no fake shows: requests that only real servers know the answers to.
+"""Which server a client tries next, and how long it pauses between attempts."""
 
-The tests that are marked `at_real_servers` are run with them, too.
-"""
+import select
+import socket
 
 import pytest
+import trio
+import trio.testing
 
 from coord import client
-from tests.client.waiting import is_waited_for
+from coord.client.servers import ATTEMPT_SECONDS, ServerList, await_names, open_any
+from coord.wire.numbers import OpCode
 
 
-@pytest.fixture
-async def zk(hosts):
-    async with client.connect(hosts) as connected:
-        yield connected
+async def test_a_connection_that_has_lasted_resets_the_backoff():
+    servers = ServerList((("a", 1),), trio.open_tcp_stream)
+    assert servers.failed("refused")
+    assert servers.patience(session_timeout=60) == 2 * ATTEMPT_SECONDS
+    servers.worked()
+    assert servers.patience(session_timeout=60) == ATTEMPT_SECONDS
 
 
-async def test_every_kind_of_znode_can_be_made(zk):
-    assert await zk.create("/n-", sequence=True) == "/n-0000000000"
-    assert await zk.create("/e", ephemeral=True) == "/e"
-    assert await zk.create("/e-", ephemeral=True, sequence=True) == "/e-0000000002"
-    assert await zk.create("/c", container=True) == "/c"
-    assert await zk.create("/t", ttl=60.0) == "/t"
-    assert await zk.create("/t-", ttl=60.0, sequence=True) == "/t-0000000005"
-    assert await zk.get_ephemerals() == ["/e", "/e-0000000002"]
-    assert await zk.get_all_children_number("/") == 6
-    assert (await zk.exists("/e")).ephemeral_owner == zk.session.id
-    assert await zk.create("/c/", sequence=True) == "/c/0000000000"
-    assert await zk.create("/", sequence=True) == "/0000000006"
-    with pytest.raises(client.NoChildrenForEphemerals):
-        await zk.create("/e/x")
-    async with zk.transaction() as both:
-        both.create("/d", container=True)
-        both.create("/u", ttl=60.0)
-    assert both.results == ["/d", "/u"]
+async def test_the_wait_for_names_ends_with_the_first_address(autojump_clock, monkeypatch):
+    async def look_up(host):
+        await trio.sleep({"unknown": 1, "quick": 2, "slow": 30}[host])
+        if host == "unknown":
+            raise OSError
+
+    monkeypatch.setattr("coord.names.look_up", look_up)
+    await await_names([("unknown", 1), ("slow", 2), ("quick", 3)])
+    assert trio.current_time() == 2
 
 
-async def test_a_snapshot_is_read_at_one_moment(zk):
-    await zk.create("/a", b"1")
-    snapshot = zk.snapshot()
-    snapshot.get("/a")
-    snapshot.get_children("/a")
-    snapshot.get("/none")
-    znode, names, error = await snapshot.read()
-    assert (znode, names) == (await zk.get("/a"), [])
-    assert isinstance(error, client.NoNode)
+async def test_the_pause_between_attempts_stays_within_a_second(autojump_clock):
+    servers = ServerList((("a", 1),), trio.open_tcp_stream)
+    for _ in range(20):
+        servers.failed("refused")
+    with trio.fail_after(1.01):
+        await servers.pause()
 
 
-async def test_who_shows_an_identity_may_do_what_is_permitted_to_it(zk, hosts):
-    await zk.add_auth("digest", "ann:secret")
-    assert ("digest", "ann") in await zk.who_am_i()
-    await zk.create("/p", b"1", [client.Acl(client.Permission.ALL, client.Id("auth", ""))])
-    acls, stat = await zk.get_acls("/p")
-    assert (acls[0].id.scheme, stat.aversion) == ("digest", 0)
-    async with client.connect(hosts) as other:
-        with pytest.raises(client.NoAuth):
-            await other.get("/p")
-    async with client.connect(hosts, auth=[("digest", "ann:secret")]) as ann:
-        assert (await ann.get("/p")).data == b"1"
-        assert (await ann.set_acls("/p", client.OPEN_ACL)).aversion == 1
+async def test_of_two_connections_that_open_together_one_is_closed(autojump_clock):
+    async def open_stream(host, port):
+        with trio.CancelScope(shield=True):
+            await trio.sleep(1)
+        opened.append(stream := trio.testing.MemorySendStream(close_hook=lambda: closed.append(1)))
+        return stream
+
+    opened, closed = [], []
+    await ServerList((("a", 1), ("b", 2)), open_stream).reach()
+    assert (len(opened), len(closed)) == (2, 1)
+    with trio.move_on_after(0.1):  # and so is one that opens after its search was cancelled
+        await ServerList((("a", 1),), open_stream).reach()
+    assert (len(opened), len(closed)) == (3, 2)
 
 
-async def test_the_configuration_is_read_and_its_change_refused_to_who_is_no_administrator(zk):
-    assert (await zk.get_config()).stat.ephemeral_owner == 0
-    # ZooKeeper has it switched off; a server that stands alone does not even look at that.
-    with pytest.raises((client.NoAuth, client.ReconfigDisabled, client.Unimplemented)):
-        await zk.reconfig(leaving="1")
+@pytest.mark.parametrize(("session_timeout", "seconds"), [(1, 0.5), (8, 2), (40, 3)])
+def test_two_servers_share_half_of_the_session_timeout_within_bounds(session_timeout, seconds):
+    servers = ServerList((("a", 1), ("b", 2)), trio.open_tcp_stream)
+    assert servers.patience(session_timeout) == seconds
 
 
-async def test_watches_are_checked_and_removed(zk):
-    assert not await zk.check_watches("/")
-    await zk.add_watch("/", recursive=True)
-    assert await zk.check_watches("/")
-    await zk.remove_watches("/")
-    with pytest.raises(client.NoWatcher):
-        await zk.remove_watches("/")
+async def test_a_connection_that_stands_too_late_is_closed(fake):
+    async def open_stream(host, port):
+        with trio.CancelScope(shield=True):  # as an attempt that notices too late
+            await trio.sleep(0.3)
+            return await fake.open_stream(host, port)
+
+    async with fake.connect("one:1,two:2", open_stream=open_stream) as zk:
+        await zk.sync()
+        await trio.sleep(1)
+        assert fake.requests[OpCode.CREATE_SESSION] == 1
+        assert len(fake.connections) == 1
 
 
-async def test_a_lease_goes_by_the_clock_of_the_servers(zk, hosts):
-    async with client.connect(hosts) as other:
-        async with zk.lease("/l", 1.5, b"me") as lease:
-            assert await is_waited_for(other.lease("/l", 1.5), 2)
-            await zk.counter("/c").add(guard=lease.guard())
-        async with other.lease("/l", 1.5, wait=False) as second:
-            assert second.token > lease.token
+class Names(trio.abc.HostnameResolver):
+    """Every name leads to these sockets."""
+
+    def __init__(self, *servers):
+        self.found = [(each.family, each.type, 6, "", each.getsockname()) for each in servers]
+        self.asked = 0
+
+    async def getaddrinfo(self, *_given):
+        self.asked += 1
+        return self.found
+
+    getnameinfo = getaddrinfo
+
+
+async def test_names_are_resolved_at_each_attempt(autojump_clock):
+    """So a server that has moved is found, and one that serves beside others that do not."""
+    here = ("127.0.0.1", 0)
+    with socket.create_server(here) as mute, socket.create_server(here) as other:
+        trio.socket.set_custom_hostname_resolver(names := Names(mute, other))
+        with pytest.raises(client.Away):
+            await client.connect("moving.example:1", connect_timeout=300).__aenter__()
+        assert names.asked >= 2
+        assert select.select([mute, other], [], [], 0)[0] == [mute, other]
+    names.found = [(socket.AF_INET6, socket.SOCK_STREAM, 6, "", ("fe80::1", 1, 0, 1))]
+    with pytest.raises(OSError, match="fe80::1%"):  # it needs its interface
+        await open_any("moving.example", 1)

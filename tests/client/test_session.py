@@ -6,6 +6,7 @@ from contextlib import nullcontext
 
 import attrs
 import pytest
+import trio
 import trio.testing
 
 from coord import client, clock
@@ -116,7 +117,7 @@ async def test_one_that_has_expired_is_followed_by_a_new_one(fake, silently):
 
 
 # Until when it is known to live. That a reply counts from when its request was sent is in
-# `test_requests.py`.
+# `test_connection.py`.
 
 
 def test_the_deadline_counts_from_the_latest_answered_request():
@@ -197,3 +198,39 @@ async def test_what_is_held_anew_is_lost_at_its_own_deadline(autojump_clock, nur
     await trio.sleep(10)
     assert second.lost_at == pytest.approx(session.proofs.deadline("sync"), abs=0.001)
     assert first.lost_at == pytest.approx(session.proofs.deadline("ping"), abs=0.001)
+
+
+def another_session():
+    return client.ExportedSession(1, bytes(16), 10, 0).resumable()
+
+
+def test_a_late_reply_does_not_move_the_proof_back():
+    proofs = Proofs(10, heard=7, ordered=7)
+    proofs.add(5, ordered=True)
+    assert (proofs.latest("ping"), proofs.latest("sync")) == (7, 7)
+
+
+def test_the_first_reason_for_the_end_of_a_session_stays():
+    session = another_session()
+    session.end("expired")
+    session.end("closed")
+    assert session.ended == "expired"
+
+
+async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
+    class ListedLosses(list):
+        lose = list.append
+
+    session, hold = another_session(), ListedLosses()
+    session.end("expired")
+    Watchdog(trio.current_time).hold(hold, session)
+    assert (hold, session.holds) == (["expired"], set())
+
+
+async def test_a_lock_of_a_later_session_is_lost_in_time_too(fake, zk):
+    for _ in range(2):
+        with pytest.raises(client.LockLost, match="no server proved in time"):
+            async with zk.lock("/x"):
+                leave(fake, 2 * zk.session.timeout)
+                await trio.sleep(zk.session.timeout)
+                pytest.fail("the session has expired, and the body goes on")

@@ -212,3 +212,18 @@ def test_a_converter_stays_strict_when_it_gets_another_hook():
     converter.register_structure_hook(complex, lambda text, _: complex(text))
     with pytest.raises(ValueError, match="is needed, not"):
         converter.structure("ab", list[str])
+
+
+@pytest.mark.parametrize("ephemeral", [False, True])
+async def test_an_update_writes_nothing_once_the_servers_have_ended_its_guard(fake, zk, ephemeral):
+    def lose(number):
+        for name in fake.tree.names("/x"):
+            fake.tree.delete(f"/x/{name}")
+        return number + 1
+
+    await zk.create("/number", b"7", ephemeral=ephemeral)
+    with pytest.raises(client.LockLost):
+        async with zk.lock("/x") as held:
+            with trio.CancelScope(shield=True), pytest.raises(client.NoNode):
+                await zk.typed("/number", int).update(lose, guard=held.guard())
+    assert fake.tree["/number"].data == b"7"

@@ -1,23 +1,26 @@
-"""Watches as iterators: the first state at once, then the latest; events in order, gaps by name.
+"""Watches as iterators of states: the first at once, then the latest after each change.
 
 Where a test says what happens elsewhere, watches of other libraries are known to fail so.
 """
 
 import gc
+from contextlib import AsyncExitStack
+from functools import partial
 
+import attrs
 import pytest
 import trio
+import trio.testing
 
 from coord import client
-from coord.client.watch_registry import EVENTS_MAX, Change
-from coord.wire.numbers import EventType, OpCode, WatcherType
+from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
+from tests.client.slow import SlowLine
 from tests.client.test_cache import grow
 from tests.client.waiting import cut_off, says_nothing, until_quiet
 
-CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
-SET, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED
-WORDS = {CREATED: "created", DELETED: "deleted", SET: "set", CHILDREN: "children"}
+REPLIES = 12
+"""More than any case needs before it waits."""
 
 
 # States.
@@ -169,209 +172,120 @@ async def test_leaving_a_loop_or_giving_up_a_wait_takes_the_watch_back(fake, zk)
     assert left == [{}, {}, set(), []]
 
 
-async def test_a_watch_that_another_iterator_needs_is_not_taken_back(fake, zk):
-    async with zk.watch("/a") as one:
-        async with zk.watch("/a") as other:
-            await anext(one)
-            await anext(other)
-        await trio.sleep(2)
-        for data in (b"1", b"2"):
-            fake.tree.put("/a", data)
-            assert (await anext(one)).data == data
-            await zk.remove_watches("/a")  # by hand, as who does not know of the others
+async def test_a_child_that_came_and_went_makes_a_new_state_with_the_same_names(zk):
+    await zk.create("/a")
+    async with zk.watch_children("/a") as states:
+        assert await anext(states) == []
+        await zk.delete(await zk.create("/a/b"))
+        assert not await says_nothing(states)
 
 
-# Events.
-async def told(events, count):
-    """What comes next; in brackets what is synthetic."""
-    words = []
-    for _ in range(count):
-        event = await anext(events)
-        word = f"{WORDS[event.kind]} {event.path}"
-        words.append(f"({word})" if event.is_synthetic else word)
-    return " ".join(words)
+async def test_closing_a_watch_ends_its_loop_in_another_task(zk):
+    async def follow():
+        assert [state async for state in states] == [None]
+
+    states = zk.watch("/none")
+    with trio.fail_after(5):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(follow)
+            await until_quiet()
+            await states.aclose()
 
 
-async def test_events_come_in_order_after_the_word_that_they_do(fake, zk):
-    async with zk.events("/a") as events:
-        assert await anext(events) == client.Resynced(gap=False)
-        fake.tree.put("/a", b"1")
-        fake.tree.put("/a", b"2")
-        fake.tree.put("/a/b", b"")
-        fake.tree.put("/a/b", b"unseen")
-        fake.tree.delete("/a/b")
-        fake.tree.delete("/a")
-        kinds = [(await anext(events)).kind for _ in range(5)]
-        with pytest.raises(ValueError, match="other mode"):
-            zk.events("/a", recursive=True)
-    zk.events("/a", recursive=True).stop()
-    assert kinds == [CREATED, SET, CHILDREN, CHILDREN, DELETED]
+@attrs.frozen
+class Rate:
+    rate: int
 
 
-@at_real_servers
-async def test_recursive_events_tell_of_everything_below(fake):
-    async with fake.connect("one:1/app") as inner, inner.events("/", recursive=True) as events:
-        assert await anext(events) == client.Resynced(gap=False)
-        paths = [f"/{number}" for number in range(50)]
-        grow(fake, "/app", "/application", *(f"/app{path}" for path in paths), "/app/0/b")
-        zxid = fake.tree.zxid
-        assert [(await anext(events)).path for _ in range(51)] == ["/", *paths]
-        last = await anext(events)
-    assert last == client.Event(CREATED, "/0/b", last.zxid)
-    assert last.zxid in (zxid, -1)  # servers before 3.9 do not tell
+async def until(iteration, is_wanted):
+    async for state in iteration:
+        if is_wanted(state):
+            return
 
 
-async def test_a_lost_connection_is_one_gap(fake, zk):
-    async with zk.events("/a") as events:
-        fake.drop_reply(OpCode.ADD_WATCH)
-        assert await anext(events) == client.Resynced(gap=False)
-        fake.tree.put("/a", b"1")
-        await until_quiet()
-        fake.cut()
-        await until_quiet()
-        fake.drop_request(OpCode.ADD_WATCH)
-        assert (await anext(events)).kind == CREATED
-        assert await anext(events) == client.Resynced(gap=True)
-        fake.tree.put("/a", b"2")
-        assert (await anext(events)).kind == SET
+async def cached(zk):
+    async with zk.cache("/a") as cache:
+        await cache.wait_until(lambda tree: "/new" in tree)
 
 
-@pytest.mark.parametrize("fill", [False, True])
-async def test_more_events_than_are_kept_are_a_gap(fake, zk, fill):
-    grow(fake, "/a")
-    async with zk.events("/a", recursive=True, fill=fill) as events:
-        await anext(events)
-        queue = events._feed.events if fill else events._stream
-        change = Change(SET, "/a", fake.tree.zxid)
-        for _ in range(EVENTS_MAX):
-            queue.push(change)
-        fake.tree.put("/a", b"")
-        await until_quiet()
-        assert await anext(events) == client.Resynced(gap=True)
-        assert await told(events, 1) == ("(set /a)" if fill else "set /a")
-        grow(fake, "/a/b")
-        assert await told(events, 1) == "created /a/b"
+async def discovered(zk):
+    async with zk.discover("/a") as service:
+        await service.wait()
 
 
-async def test_states_and_events_of_one_znode_do_not_disturb_each_other(fake, zk):
-    async with zk.watch("/a") as states:
-        await anext(states)
-        async with zk.events("/a") as events:
-            await anext(events)
-            for data in (b"1", b"2"):
-                fake.tree.put("/a", data)
-                assert (await anext(states)).data == data
-            assert [(await anext(events)).kind for _ in range(2)] == [CREATED, SET]
-            await zk.remove_watches("/a")
-            assert await anext(events) == client.Resynced(gap=True)
-        await trio.sleep(2)
-        fake.tree.put("/a", b"3")
-        assert (await anext(states)).data == b"3"
-        assert all(not each.watched(WatcherType.PERSISTENT) for each in fake.connections)
+async def enter(block):
+    async with block:
+        pass
 
 
-@pytest.mark.parametrize(("stays", "leaves"), [("events", "events"), ("watch_children", "watch")])
-async def test_closing_one_iterator_leaves_another_of_that_znode_its_watch(fake, zk, stays, leaves):
-    async with getattr(zk, stays)("/a") as staying:
-        await anext(staying)
-        async with getattr(zk, leaves)("/a") as leaving:
-            await anext(leaving)
-        await trio.sleep(2)
-        grow(fake, "/a")
-        assert not await says_nothing(staying)
+def written(other, _held):
+    return other.set("/a", b'{"rate": 2}')
 
 
-async def test_one_time_watches_of_a_tree_are_set_again_after_the_program_removes_one(fake, zk):
-    fake.unknown = {OpCode.ADD_WATCH}
-    grow(fake, "/a", "/a/b")
-    async with zk.watch_tree("/a") as states:
-        await anext(states)
-        await zk.remove_watches("/a/b")
-        fake.tree.put("/a/b", b"new")
-        assert (await anext(states))["/b"].data == b"new"
+def added(other, _held):
+    return other.create("/a/new", client.Instance("a:1").encode())
 
 
-async def test_a_cancelled_question_for_a_watch_leaves_nobody_without_one(fake, zk):
-    async with zk.watch("/a") as states, zk.events("/a") as events:
-        fake.mute = {OpCode.ADD_WATCH}
-        assert await says_nothing(events, 1)
-        assert await anext(states) is None
-        fake.tree.put("/a", b"1")
-        assert (await anext(states)).data == b"1"
+def released(_other, held):
+    return held.aclose()
 
 
-@pytest.mark.parametrize("unknown", [set(), {OpCode.ADD_WATCH}])
-async def test_who_takes_a_watch_back_and_does_not_wait_ends_none(fake, zk, nursery, unknown):
-    fake.unknown = unknown
-    async with zk.watch_tree("/a") as states:
-        with trio.CancelScope() as scope:
-            fake.before(OpCode.ADD_WATCH, scope.cancel)
-            nursery.start_soon(states.__anext__)
-            for _ in range(2):  # it is asked for, and not answered yet
-                await trio.lowlevel.checkpoint()
-            await zk.remove_watches("/a")
-        await until_quiet()
-        fake.tree.put("/a", b"1")
-        assert (await anext(states))["/"].data == b"1"
+def behind(hold):
+    return (lambda zk: enter(hold(zk))), released, hold
 
 
-# Filled: what differs after a gap makes events of its own.
-@at_real_servers
-async def test_what_changed_within_a_gap_makes_synthetic_events(fake, zk):
-    grow(fake, "/a", "/a/same", "/a/set", "/a/gone", "/a/anew", "/a/anew/x", "/a/visited")
-    async with zk.events("/a", recursive=True, fill=True) as events:
-        assert await anext(events) == client.Resynced(gap=False)
-        async with cut_off(fake):
-            fake.tree.put("/a/set", b"")
-            for path in ("/a/gone", "/a/anew/x", "/a/anew"):
-                fake.tree.delete(path)
-            grow(fake, "/a/anew", "/a/new", "/a/visited/x")
-            fake.tree.delete("/a/visited/x")
-            zxid = fake.tree["/a/anew"].czxid
-        assert await anext(events) == client.Resynced(gap=True)
-        assert await told(events, 3) == "(deleted /a/gone) (deleted /a/anew/x) (deleted /a/anew)"
-        assert await anext(events) == client.Event(CREATED, "/a/anew", zxid, is_synthetic=True)
-        assert await told(events, 3) == "(created /a/new) (set /a/set) (children /a/visited)"
-        fake.tree.put("/a/same", b"")
-        assert await told(events, 1) == "set /a/same"
+CASES = {
+    "watch": (lambda zk: until(zk.watch("/a"), lambda node: b"2" in node.data), written, None),
+    "missing": (lambda zk: until(zk.watch("/a/new"), bool), added, None),
+    "config": (lambda zk: until(zk.config("/a", Rate), Rate(2).__eq__), written, None),
+    "children": (lambda zk: until(zk.watch_children("/a"), bool), added, None),
+    "tree": (lambda zk: until(zk.watch_tree("/a"), lambda tree: "/new" in tree), added, None),
+    "members": (lambda zk: until(zk.members("/a"), bool), added, None),
+    "cache": (cached, added, None),
+    "discover": (discovered, added, None),
+    "observe": (
+        lambda zk: until(zk.observe("/x"), lambda leader: leader is None),
+        released,
+        lambda zk: zk.lead("/x"),
+    ),
+    "barrier": (lambda zk: zk.barrier("/x").wait(), released, lambda zk: zk.barrier("/x").closed()),
+    "claim": (
+        lambda zk: enter(zk.queue("/x").claim()),
+        lambda other, _held: other.queue("/x").put(b""),
+        None,
+    ),
+    "lock": behind(lambda zk: zk.lock("/x")),
+    "kazoo's lock": behind(lambda zk: zk.lock("/x", layout="kazoo")),
+    "semaphore": behind(lambda zk: zk.semaphore("/x", 1)),
+    "curator's semaphore": behind(lambda zk: zk.semaphore("/x", 1, layout="curator")),
+    "lease": behind(lambda zk: zk.lease("/x", 600)),
+    "member": behind(lambda zk: zk.member("/x", name="me")),
+}
 
 
-async def test_what_was_told_before_a_gap_is_not_told_again(fake, zk):
-    async with zk.events("/a", recursive=True, fill=True) as events:
-        await anext(events)
-        grow(fake, "/a", "/a/b", "/a/b")
-        assert await told(events, 3) == "created /a created /a/b set /a/b"
-        assert await says_nothing(events, 1)  # it reads meanwhile
-        fake.tree.put("/a", b"")
-        await until_quiet()
-        async with cut_off(fake):
-            grow(fake, "/a/c")
-        assert await told(events, 1) == "set /a"  # that came before the gap
-        assert await anext(events) == client.Resynced(gap=True)
-        assert await told(events, 1) == "(created /a/c)"
+async def change_at(line, number, change):
+    line.delay = 0.1
+    await trio.sleep(0.1 * number + 0.05)
+    line.is_open = trio.Event()
+    await change()
+    await trio.sleep(0.1)
+    line.is_open.set()
 
 
-async def test_a_single_znode_is_filled_too(fake, zk):
-    grow(fake, "/a")
-    async with zk.events("/a", fill=True) as events:
-        assert await anext(events) == client.Resynced(gap=False)
-        grow(fake, "/a/b")
-        assert await told(events, 1) == "children /a"
-        assert await says_nothing(events, 1)
-        async with cut_off(fake):
-            fake.tree.delete("/a/b")
-            grow(fake, "/a")
-        assert await anext(events) == client.Resynced(gap=True)
-        assert await told(events, 2) == "(set /a) (children /a)"
-        grow(fake, "/a/c")
-        assert await told(events, 1) == "children /a"
-        fake.cut()  # before it has read the znode again
-        assert await anext(events) == client.Resynced(gap=True)
-        assert await says_nothing(events)
-
-
-async def test_servers_without_persistent_watches_have_no_events(fake, zk):
-    fake.unknown = {OpCode.ADD_WATCH}
-    for fill in (False, True):
-        with pytest.raises(client.Unimplemented):
-            await anext(zk.events("/a", recursive=True, fill=fill))
+@pytest.mark.parametrize(("wait", "change", "hold"), CASES.values(), ids=CASES)
+async def test_the_change_is_noticed_at_once(servers, wait, change, hold):
+    line = SlowLine(servers)
+    async with servers.connect() as other:
+        for number in range(REPLIES):
+            await other.create("/a", b'{"rate": 1}')
+            line.delay = 0
+            async with line.connect() as zk, trio.open_nursery() as nursery:
+                async with AsyncExitStack() as held:
+                    if hold is not None:
+                        await held.enter_async_context(hold(other))
+                    nursery.start_soon(wait, zk)
+                    await change_at(line, number, partial(change, other, held))
+                nursery.cancel_scope.deadline = trio.current_time() + 4
+            assert not nursery.cancel_scope.cancelled_caught, f"missed at reply {number}"
+            for name in {"a", "x"} & set(await other.get_children("/")):
+                await other.delete(f"/{name}", recursive=True)

@@ -2,6 +2,7 @@
 
 import re
 import time
+import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from math import inf
@@ -112,3 +113,14 @@ def until_contended(zk: client.blocking.Client, path: str) -> None:
     for names in zk.watch_children(path):
         if len(without_aliases(names or ())) == 2:
             return
+
+
+async def enter(block):
+    async with block:
+        pass
+
+
+def told(error):
+    """What a traceback says, without its lines of code."""
+    lines = "".join(traceback.format_exception(error, limit=0)).splitlines()
+    return "\n".join(line.lstrip(" |") for line in lines)

@@ -1,9 +1,11 @@
 """ZooKeeper's znodes keep their kinds and counters on their way to coord and back."""
 
 import io
+from types import SimpleNamespace
 
 import pytest
 
+from coord.cli.importing import _algorithms
 from coord.state.genesis import settings_of
 from coord.state.record import OPEN_ACL, creates_of, stat_of
 from coord.state.sessions import SessionTable
@@ -79,3 +81,9 @@ def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_p
         read_snapshot(tree, path, 0, print)
         assert [len(znode.data) for _path, znode in tree.znodes()] == [40] * 5 + [0]
     assert written == [(3, 6), (6, 6)]
+
+
+def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
+    monkeypatch.setattr("coord.cli.importing.hash_sizes", lambda _acl: {20})
+    assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
+    assert "no password fits those entries" in capsys.readouterr().err

@@ -5,7 +5,6 @@ import os
 import pickle
 import select
 import signal
-import socket
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -279,13 +278,3 @@ def test_a_session_that_outlives_the_caller_has_nothing_of_its_context():
     (scope := blocking.entered(look())).use()
     assert scope.open(Context()) is None
     scope.__exit__(None, None, None)
-
-
-def test_a_shared_client_is_connected_when_it_is_used():
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        hosts = f"127.0.0.1:{silent.getsockname()[1]}"
-        shared = blocking.shared(hosts, session_timeout=20)
-        assert blocking.shared(hosts) is not shared
-        assert pickle.loads(pickle.dumps(shared)) is shared
-        with pytest.raises(TimeoutError), blocking.fail_after(0.01):
-            shared.get("/")

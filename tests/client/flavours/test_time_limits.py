@@ -9,7 +9,7 @@ import trio
 from coord import client
 from coord.client import testing
 from tests.client.flavours.test_asyncio import in_asyncio
-from tests.client.test_reasons import enter, told
+from tests.client.waiting import enter, told
 
 
 @pytest.fixture

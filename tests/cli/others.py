@@ -1,0 +1,19 @@
+"""Stands in for the other replicas that `coord restore` and `coord rescue` ask."""
+
+from click.testing import CliRunner
+
+
+def run(command, *words, typed=""):
+    return CliRunner().invoke(command, [*map(str, words)], typed, catch_exceptions=False)
+
+
+def others_say(monkeypatch, command, told):
+    """Return the list of the addresses that are asked."""
+    asked = []
+
+    def said_by(address, _tls):
+        asked.append(str(address))
+        return told
+
+    monkeypatch.setattr(f"coord.cli.{command.name}.said_by", said_by)
+    return asked

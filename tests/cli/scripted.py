@@ -1,0 +1,140 @@
+"""Scripted commands and guardians, for runs of `coord lock` and `watch` on a virtual clock."""
+
+import signal
+import subprocess
+from contextlib import nullcontext
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from coord.cli import guardian
+from coord.cli.hold import Holding
+from coord.cli.watch import Watching
+
+TIMEOUT_S, GRACE_S = 20, 2
+
+
+class NotedChild:
+    """Stands for a child of `coord lock`, or for a replica's process, and notes its signals."""
+
+    group = 7
+
+    def __init__(self, returncode=None):
+        self.returncode, self.signals = returncode, []
+        self.signal = self.send_signal = self.signals.append
+
+    @property
+    def has_left_some(self):
+        return signal.SIGKILL not in self.signals
+
+    def poll(self):
+        return self.returncode
+
+    def wait(self, timeout=None):
+        if self.returncode is None and timeout is not None:
+            raise subprocess.TimeoutExpired("replica", timeout)
+
+    def kill(self):
+        self.signals.append(signal.SIGKILL)
+
+
+class ScriptedChild(nullcontext):
+    """Exits after `runs_s`, and leaves processes that run `rest_s` longer. Only SIGKILL ends it."""
+
+    group, spares = 7, False
+
+    def __init__(self, runs_s, status=0, rest_s=0):
+        super().__init__()
+        self._runs_s, self._status, self._rest_s = runs_s, status, rest_s
+        self._killed, self.signals = trio.Event(), []
+
+    def start(self, variables):
+        self.variables, self.exits_at = variables, trio.current_time() + self._runs_s
+        return self
+
+    @property
+    def status(self):
+        if trio.current_time() >= self.exits_at:
+            return self._status
+        return 137 if self._killed.is_set() else None
+
+    @property
+    def has_left_some(self):
+        return not self._killed.is_set() and trio.current_time() < self.exits_at + self._rest_s
+
+    def signal(self, number):
+        self.signals.append(number)
+        if number == signal.SIGKILL:
+            self._killed.set()
+
+    def spare_daemons(self):
+        self.spares = True
+
+    async def wait(self):
+        with trio.move_on_at(self.exits_at):
+            await self._killed.wait()
+        return self.status
+
+
+class ScriptedGuardian(nullcontext):
+    """Sends no signal. `loss` is what it reports at its end."""
+
+    loss, pid = None, 6
+
+    def __init__(self, children, grace_s):
+        super().__init__(self)
+        self._children, self.grace_s = children, grace_s
+
+    def start(self, _command, variables, _until):
+        return self._children.pop(0).start(variables)
+
+    def entrust(self, _session):
+        pass
+
+    def tell(self, _line):
+        return True
+
+    def finish(self):
+        return self.loss
+
+
+@pytest.fixture
+async def stage(servers, monkeypatch, autojump_clock):
+    """Commands start `children` in turn, and get the signals given to `send`. `zk` is a rival."""
+    send, arriving = trio.open_memory_channel(9)
+    children = []
+    monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
+    monkeypatch.setattr(guardian, "clock", trio.current_time)
+    monkeypatch.setattr("coord.cli.hold.start_guardian", partial(ScriptedGuardian, children))
+    monkeypatch.setattr("coord.cli.watch.Child", lambda _c, env, _in: children.pop(0).start(env))
+    monkeypatch.setattr(
+        "coord.cli.running.connected", lambda _config: servers.connect(session_timeout=TIMEOUT_S)
+    )
+    async with servers.connect() as zk:
+        yield SimpleNamespace(zk=zk, children=children, send=send.send_nowait)
+
+
+def holding(**changed):
+    options = {"hosts": "a:1", "path": "/a", "command": ["job"], "what": "lock", "data": "me"}
+    return Holding(**options | {"layout": "coord", "wait": True, "session_timeout": None} | changed)
+
+
+def watching(*command, **flags):
+    flags = {"as_json": False, "once": False, "fail": False} | flags
+    return Watching(hosts="a:1", path="/a", command=command, **flags)
+
+
+async def status_of(run, meanwhile=trio.lowlevel.checkpoint):
+    """Return the exit status of a run. `meanwhile` is awaited from its first second on."""
+
+    async def later():
+        await trio.sleep(1)
+        await meanwhile()
+
+    with trio.fail_after(100):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(later)
+            return await run.run()

@@ -1,0 +1,61 @@
+"""What must hold for every client, with those for threads and for asyncio."""
+
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from coord import client
+from coord.client.watches import Iteration
+from tests.client import conftest
+from tests.client.cancelling import leaves_nothing, leaving_soon
+from tests.client.flavours.through import Through, interrupted_at, interrupting, through, way
+from tests.client.recipes.test_cancellation import CASES
+from tests.client.test_lost_replies import judge
+
+zk = conftest.zk  # not the one for threads that other files here have
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+async def taken(request, beside_threads):
+    async with way(request.param) as detour:
+        yield detour
+
+
+@pytest.mark.parametrize("name", ["set", "set, a version", "create what is there", "transaction"])
+@pytest.mark.parametrize("lose", ["drop_reply", "drop_request"])
+async def test_what_is_said_of_a_write_is_true(fake, zk, taken, name, lose):
+    await judge(fake, through(taken, zk), lose, name)
+
+
+@pytest.mark.parametrize("mishap", ["none", "the reply to the create is lost", "another is first"])
+@pytest.mark.parametrize("name", ["lock", "semaphore"])
+async def test_who_is_interrupted_leaves_nothing_behind(fake, zk, taken, name, mishap):
+    case, how = CASES[name], {"cancelled_at": partial(interrupted_at, taken)}
+    if mishap == "another is first":
+        mishap, how["prepare"] = "none", partial(leaving_soon, path=case.foreigner)
+    assert await leaves_nothing(fake, through(taken, zk), case.attempt, mishap, **how) > 3
+
+
+async def test_no_body_begins_that_hears_of_its_hold_when_that_is_lost(zk, taken):
+    @asynccontextmanager
+    async def lost():
+        async with zk.lock("/x") as held:
+            held.lose("somebody says so")
+            yield held
+
+    with pytest.raises(client.LockLost):
+        async with Through(taken.flavour._block(taken.thread, lost), taken):
+            raise AssertionError
+
+
+async def test_a_change_that_comes_as_its_watcher_is_interrupted_is_given_again(fake, zk, taken):
+    remote = SimpleNamespace(_thread=taken.thread)
+    following = partial(taken.flavour.call, remote, partial(Iteration.__anext__, zk.watch("/a")))
+    for number in range(1, 9):
+        fake.tree.put("/a", b"%d" % number)
+        state = None
+        with suppress(taken.interruption), interrupting(taken, number):
+            state = await taken.go(following)
+        assert (state or await taken.go(following)).data == b"%d" % number

@@ -1,0 +1,83 @@
+"""The shared client: one for each process and its settings, connected at its first use."""
+
+import pickle
+import socket
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from coord import client
+from coord.client import blocking, ending, shared, testing
+from coord.client.shared import Sharing, _Lasting
+
+
+@pytest.fixture
+def servers():
+    with blocking.entered(testing.ensemble(replicas=1)) as ensemble:
+        yield ensemble
+
+
+def test_a_shared_counter_follows_its_client_to_a_new_connection():
+    """A fork, or a failed first attempt, gives the shared client another client."""
+    shared = SimpleNamespace(_target="the parent's")
+    counter = _Lasting(shared, lambda zk: f"{zk} counter")
+    assert counter._target == "the parent's counter"
+    shared._target = "the child's"
+    assert counter._target == "the child's counter"
+
+
+def test_a_shared_client_is_connected_when_it_is_used():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = f"127.0.0.1:{silent.getsockname()[1]}"
+        shared = blocking.shared(hosts, session_timeout=20)
+        assert blocking.shared(hosts) is not shared
+        assert pickle.loads(pickle.dumps(shared)) is shared
+        with pytest.raises(TimeoutError), blocking.fail_after(0.01):
+            shared.get("/")
+
+
+def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
+    sharing = Sharing(client.ClientConfig("one:1"))
+    with sharing._opening, blocking.fail_after(0), pytest.raises(TimeoutError, match="one:1"):
+        sharing._open()
+
+
+def test_a_shared_client_passes_options_on_and_is_not_closed_while_it_has_a_hold(servers):
+    zk = shared.SharedClient(client.ClientConfig("one:1"))
+    zk._connect = partial(servers._target.connect, session_timeout=40)
+    with pytest.raises(ValueError, match="attempts must be 1 at least"):
+        zk.queue("/jobs", attempts=0).put(b"")
+    with zk.lock("/lock") as held:
+        zk.close()
+        held.check()
+    zk.close()
+    assert zk.state is client.State.CLOSED
+
+
+def test_a_shared_client_tries_again_after_a_connect_that_failed():
+    async def open_stream(host, port):
+        raise KeyError(host)
+
+    sharing = Sharing(client.ClientConfig("one:1"))
+    sharing._connect = partial(client.connect, "one:1", open_stream=open_stream)
+    for _ in range(2):
+        with pytest.raises(KeyError, match="one"):
+            sharing._open()
+        assert not sharing._opening.locked()
+
+
+async def test_the_end_of_a_worker_is_hooked_once_for_all_its_clients(monkeypatch):
+    process, hooks = ending.ProcessClients(), []
+    monkeypatch.setattr(ending, "_watch_worker", partial(hooks.append, "hook"))
+    with process.registered("first"), process.registered("second"):
+        assert hooks == ["hook"]
+
+
+def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
+    monkeypatch.setattr(shared, "_clients", {})
+    sharing = Sharing.of("one:1", {})
+    sharing._opened = "the parent's scope", "the parent's client"
+    sharing._opening.acquire()  # by a thread that the fork lacks
+    shared._forget_all()
+    assert (sharing._opened, sharing._opening.locked()) == (None, False)

@@ -1,0 +1,102 @@
+"""Blocks and holds in threads."""
+
+import threading
+from contextlib import asynccontextmanager, nullcontext
+from functools import partial
+from queue import SimpleQueue
+from weakref import ref
+
+import pytest
+import trio
+from outcome import Value
+
+from coord import client
+from coord.client import blocking, testing, threads
+from coord.client.askers import ThreadAsker
+from coord.client.bridge import Block, Body
+
+
+@pytest.fixture
+def servers():
+    with blocking.entered(testing.ensemble(replicas=1)) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture
+def zk(servers):
+    """It has no instrument, so its reads need no task."""
+    reach = servers._target.open_stream
+    with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
+        yield connected
+
+
+def test_each_hold_of_lock_all_tells_of_the_loss(servers, zk):
+    called = threading.Event()
+    with pytest.raises(client.LockLost), zk.lock_all(["/a", "/b"]) as (_, last):
+        last.on_lost(called.set)
+        servers.expire(zk.session.id)
+        list(zk.watch("/none"))
+    assert called.wait(60)
+
+
+def test_a_thread_checks_its_hold_while_the_clients_thread_is_busy(zk):
+    busy, waits = threading.Event(), []
+    with zk.lock("/lock") as held:
+        zk._thread.soon(lambda: waits.append(busy.wait(20)))
+        try:
+            held.check()
+            assert held.seconds_left() > 0
+            assert waits == []
+        finally:
+            busy.set()
+    with pytest.raises(client.LockLost):
+        held.check()
+
+
+def test_a_lock_leaves_nothing_to_the_garbage_collector(zk, without_collector):
+    with (lock := zk.lock("/lock")) as held:
+        parts = [ref(lock), ref(held._target), ref(held._target._place.view)]
+    del lock, held
+    zk.sync()  # the block's task has ended
+    assert [each() for each in parts] == [None] * 3
+
+
+def test_a_view_of_a_cache_does_not_change_while_a_thread_reads_it(zk):
+    zk.create("/a")
+    with zk.cache("/a") as cache:
+        views = cache.keys(), cache.values(), cache.items()
+        zk.create("/a/b")
+        cache.sync()
+        assert ([len(each) for each in views], len(cache)) == ([1, 1, 1], 2)
+
+
+def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatch):
+    @asynccontextmanager
+    async def slow_to_leave():
+        yield
+        held._target.lose("somebody says so")
+        await trio.sleep(60)
+        waited.append("to the end")
+
+    waited = []
+    monkeypatch.setattr(threads, "LOOK_SECONDS", 0.01)
+    with pytest.raises(client.LockLost), zk.lock("/lock") as held:
+        with blocking.entered(slow_to_leave()):
+            pass
+    assert waited == []
+
+
+def test_a_block_tells_once_that_it_was_entered(zk):
+    entered, ended, body = SimpleQueue(), SimpleQueue(), Body(zk._thread, list)
+    Block(body, partial(nullcontext, 7), (entered.put, ended.put), ThreadAsker(None)).life.start()
+    assert entered.get(timeout=60).unwrap() == 7
+    body.end(Value(None))
+    ended.get(timeout=60).unwrap()
+    assert entered.empty()
+
+
+def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
+    here, other = threading.current_thread(), threading.Thread()
+    holders = [ThreadAsker(here), ThreadAsker(other), ThreadAsker(here, identity=object())]
+    assert [ThreadAsker(here).stops(each) for each in holders] == [True, False, False]
+    assert ThreadAsker(None).describe() == "a block that was left open"

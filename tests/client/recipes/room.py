@@ -1,0 +1,21 @@
+"""Records who is inside a lock or a semaphore, and in which order they entered."""
+
+import trio
+
+
+class Room:
+    """Who is inside, how many were at most, and the order in which they came."""
+
+    def __init__(self):
+        self.inside: set[str] = set()
+        self.came: list[str] = []
+        self.most = 0
+
+    async def stay(self, name, hold, seconds=1.0):
+        async with hold:
+            self.came.append(name)
+            self.inside.add(name)
+            self.most = max(self.most, len(self.inside))
+            assert len(self.inside) == 1 or not any(each.startswith("w") for each in self.inside)
+            await trio.sleep(seconds)
+            self.inside.remove(name)

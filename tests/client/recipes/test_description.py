@@ -1,0 +1,96 @@
+"""`describe_lock` lists the holders of a lock and the contenders that wait for it."""
+
+import datetime
+from functools import partial
+
+import pytest
+import trio
+
+from coord.wire.numbers import OpCode
+from tests.client.conftest import at_real_servers
+from tests.client.waiting import is_waited_for, until_quiet
+
+STRANGER = 77
+"""The owner of znodes that another client has created."""
+
+
+async def test_a_description_has_a_holder_that_its_server_has_yet_to_apply(fake, zk):
+    await zk.create("/x")
+    fake.before(OpCode.SYNC, partial(fake.tree.put, "/x/a__lock__0000000000", b"late", STRANGER))
+    assert [each.data for each in (await zk.describe_lock("/x")).holders] == [b"late"]
+
+
+async def test_a_writer_behind_a_single_reader_is_described_as_waiting(zk, other, nursery):
+    async with zk.read_lock("/x"):
+        nursery.start_soon(is_waited_for, other.write_lock("/x"))
+        await until_quiet()
+        lock = await zk.describe_lock("/x")
+        await trio.sleep(2)
+    assert [[each.kind for each in side] for side in (lock.holders, lock.waiting)] == [
+        ["read"],
+        ["write"],
+    ]
+
+
+async def test_an_upgrade_behind_a_writer_is_described_as_waiting(fake, zk):
+    await zk.create("/x")
+    names = ["a__rlock__0000000000", "b__lock__0000000001", "c-up__lock__0000000002"]
+    for name in names:
+        fake.tree.put(f"/x/{name}", b"")
+    lock = await zk.describe_lock("/x", layout="kazoo")
+    assert [[each.name for each in part] for part in (lock.holders, lock.waiting)] == [
+        names[:1],
+        names[1:],
+    ]
+
+
+# As others see it.
+@at_real_servers
+async def test_holders_and_those_that_wait_can_be_seen(fake, zk, other):
+    async def stay(lock):
+        async with lock:
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        for lock in (
+            zk.read_lock("/x", b"reader"),
+            other.read_lock("/x", b"another"),
+            other.write_lock("/x", b"writer"),
+            zk.read_lock("/x", b"late"),
+        ):
+            nursery.start_soon(stay, lock)
+            await trio.sleep(1)
+        lock = await other.describe_lock("/x")
+        assert [(each.kind, each.data) for each in (*lock.holders, *lock.waiting)] == [
+            ("read", b"reader"),
+            ("read", b"another"),
+            ("write", b"writer"),
+            ("read", b"late"),
+        ]
+        assert len(lock.holders) == 2
+        first = lock.holders[0]
+        node = next(n for _, n in fake.tree.items() if n.data == b"reader")
+        assert (first.session_id, first.token) == (zk.session.id, node.czxid)
+        assert first.age_seconds(first.since + datetime.timedelta(seconds=5)) == 5
+        nursery.cancel_scope.cancel()
+    assert (await zk.describe_lock("/x")).holders == ()
+
+
+async def test_an_upgraded_reader_is_seen_to_hold(zk, other, nursery):
+    async def upgrade(path):
+        async with other.read_lock(path) as reading, reading.upgrade():
+            await trio.sleep_forever()
+
+    async with zk.read_lock("/x"):
+        for path in ("/x", "/y"):
+            nursery.start_soon(upgrade, path)
+        await trio.sleep(1)
+        assert [each.kind for each in (await zk.describe_lock("/x")).waiting] == ["upgrade"]
+        assert [each.kind for each in (await zk.describe_lock("/y")).holders] == ["read", "upgrade"]
+
+
+@pytest.mark.parametrize("layout", ["kazoo", "curator", "zk"])
+async def test_locks_of_other_layouts_can_be_seen(zk, layout):
+    async with zk.lock("/x", b"me", layout=layout):
+        (holder,) = (await zk.describe_lock("/x", layout=layout)).holders
+        assert (holder.kind, holder.data) == ("write", b"me")

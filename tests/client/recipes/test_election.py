@@ -1,0 +1,333 @@
+"""Elections: leading is a hold; everybody can observe who leads."""
+
+import itertools
+from functools import partial
+
+import pytest
+import trio
+import trio.testing
+
+from coord import client
+from coord.client.recipes.layouts import ELECTIONS
+from coord.wire.numbers import OpCode, WatcherType
+from tests.client.conftest import at_real_servers, layouts
+from tests.client.waiting import contenders, says_nothing, until_quiet
+
+OTHERS = [f"{'0' * 32}-{99:016x}-{number:010d}" for number in (1, 2)]
+"""Names of contenders of another client."""
+
+
+@at_real_servers
+@layouts
+async def test_leaders_follow_each_other_and_are_seen(zk, layout):
+    terms: list[tuple[bytes, int]] = []
+    seen = []
+
+    async def stand(name):
+        async with zk.lead("/svc", name, layout=layout) as term:
+            terms.append((name, term.token))
+            await trio.sleep(1)
+
+    async with trio.open_nursery() as nursery, zk.observe("/svc", layout=layout) as leaders:
+        assert await anext(leaders) is None
+        for name in (b"a", b"b", b"c"):
+            nursery.start_soon(stand, name)
+            await until_quiet()
+        async for leader in leaders:
+            if leader is not None:
+                seen.append((leader.data, leader.token))
+            elif len(seen) == 3:  # else the next one is about to come, as one client's tasks do
+                break
+    assert seen == terms == sorted(terms, key=lambda each: each[1])
+    assert [name for name, _ in terms] == [b"a", b"b", b"c"]
+
+
+async def test_those_who_stand_behind_wake_no_observer(fake, zk, other):
+    async with zk.observe("/svc") as leaders, zk.lead("/svc", b"a"):
+        assert (await anext(leaders)).data == b"a"
+        [connection] = (each for each in fake.connections if each.session.id == zk.session.id)
+        reads = fake.requests[OpCode.GET_CHILDREN2]
+        async with trio.open_nursery() as nursery:
+            for _ in range(5):
+                nursery.start_soon(other.lead("/svc", b"b").__aenter__)
+            assert await says_nothing(leaders, 1)
+            nursery.cancel_scope.cancel()
+        assert not connection.watched(WatcherType.CHILDREN)
+        assert fake.requests[OpCode.GET_CHILDREN2] - reads <= 15
+
+
+@layouts
+async def test_a_leader_may_say_something_else_of_itself(fake, zk, other, layout):
+    async with zk.lead("/svc", b"starting", layout=layout) as term:
+        leaders = other.observe("/svc", layout=layout)
+        assert (await anext(leaders)).data == term.value == b"starting"
+        fake.drop_reply(OpCode.SET_DATA)
+        await term.update(b"ready")
+        assert await anext(leaders) == client.Leader(b"ready", term.token)
+        assert term.value == b"ready"
+        with trio.CancelScope() as scope:  # it is known also when it did not wait
+            fake.before(OpCode.SET_DATA, scope.cancel)
+            await term.update(b"busy")
+        assert scope.cancelled_caught
+        assert await anext(leaders) == client.Leader(b"busy", term.token)
+        assert term.value == b"busy"
+        fake.expire(other.session.id)
+    assert await anext(leaders) is None  # who observes goes on in another session
+
+
+async def test_one_that_leads_no_longer_says_nothing_and_displaces_nobody(fake, zk):
+    with pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lead("/svc", b"a") as term:
+            fake.before(OpCode.SET_DATA, lambda: fake.tree.delete(term.guard().path))
+            with pytest.raises(client.LockLost):
+                await term.update(b"b")
+            assert term.value == b"a"
+            await trio.sleep_forever()
+    with pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lead("/svc", b"a") as term:
+            for name, data in zip(OTHERS, (b"b", b"c"), strict=True):
+                fake.tree.put(f"/svc/{name}", data, owner=99)
+            fake.before(OpCode.MULTI, lambda: fake.tree.delete(term.guard().path))
+            await term.resign_to(b"c")
+    assert contenders(fake, "/svc") == OTHERS
+
+
+MEETINGS = {
+    "nothing": lambda fake: None,
+    "a lost reply": lambda fake: fake.drop_reply(OpCode.MULTI),
+    "a lost request": lambda fake: fake.drop_request(OpCode.MULTI),
+    "one who leaves": lambda fake: fake.before(
+        OpCode.MULTI, lambda: fake.tree.delete(f"/svc/{contenders(fake, '/svc')[1]}")
+    ),
+}
+
+
+@pytest.mark.parametrize("meet", MEETINGS.values(), ids=MEETINGS)
+async def test_one_that_resigns_may_say_who_leads_next(fake, zk, meet):
+    """Those before that one stand behind it then, and all have greater tokens than before."""
+    led: list[tuple[bytes, int]] = []
+
+    async def stand(data):
+        async with fake.connect() as own, own.lead("/svc", data) as term:
+            led.append((data, term.token))
+            await trio.sleep(1)
+            assert len(contenders(fake, "/svc")) == 4 - len(led)
+
+    async with trio.open_nursery() as nursery, zk.lead("/svc", b"a") as first:
+        for data in (b"b", b"c", b"d"):
+            nursery.start_soon(stand, data)
+            await trio.sleep(1)
+        meet(fake)
+        await first.resign_to(b"c")
+        await trio.sleep_forever()
+    assert [data for data, _ in led] == [b"c", b"d", b"b"]
+    tokens = [first.token, *(token for _, token in led)]
+    assert tokens == sorted(tokens)
+
+
+async def test_one_that_resigns_to_nobody_or_may_displace_nobody_goes_on(fake, zk):
+    async with zk.lead("/svc", b"a") as term:
+        with pytest.raises(LookupError):
+            await term.resign_to(b"a")
+        fake.tree.put(f"/svc/{OTHERS[0]}", b"b")
+        fake.tree.put(f"/svc/{OTHERS[1]}", b"c", owner=99)
+        fake.tree.put(f"/svc/{OTHERS[0]}/child", b"")  # so it cannot be deleted
+        with pytest.raises(client.NotEmpty):
+            await term.resign_to(b"c")
+        await trio.sleep(1)
+        term.check()
+    async with zk.lead("/other", b"a", layout="kazoo") as term:
+        with pytest.raises(ValueError, match="layout"):
+            await term.resign_to(b"b")
+
+
+def test_both_of_curators_elections_find_ours_by_their_own_word():
+    names = ELECTIONS["coord"].names("write", "marker", 1)
+    assert {"latch", "lock"} <= {name.split("-")[-2] for name in names}
+
+
+# Leading again and again.
+async def test_the_leader_runner_stands_again_after_each_loss(fake, zk):
+    terms = []
+
+    async def work(term):
+        terms.append(term.token)
+        if len(terms) == 1:
+            fake.expire(zk.session.id)
+        elif len(terms) == 2:
+            term.resign()
+        else:
+            return "done"
+        await trio.sleep_forever()
+        raise AssertionError
+
+    assert await zk.run_leader("/svc", work) == "done"
+    assert await zk.run_leader("/svc", lambda _term: 5, restart=client.Backoff(times=1)) == 5
+    assert terms == sorted(terms)
+    assert fake.tree.names("/svc") == []
+
+
+async def test_the_loss_of_another_lock_is_an_error_of_the_work_and_ends_it(fake, zk):
+    terms = []
+
+    async def work(term):
+        terms.append(term)
+        async with zk.lock("/other") as held:
+            fake.tree.delete(held.guard().path)
+            await trio.sleep_forever()
+
+    with pytest.raises(client.LockLost) as caught:
+        await zk.run_leader("/svc", work)
+    assert caught.value.path == "/other"
+    assert len(terms) == 1
+    assert fake.tree.names("/svc") == []
+
+
+async def test_an_error_of_the_work_is_followed_by_another_term_after_a_pause(zk):
+    began = []
+
+    async def work(term):
+        began.append(trio.current_time())
+        raise KeyError("mine")
+
+    with pytest.raises(KeyError):
+        await zk.run_leader("/svc", work, restart=client.Backoff(first=1, longest=2, times=3))
+    pauses = [late - early for early, late in itertools.pairwise(began)]
+    assert len(pauses) == 3
+    assert 0.5 <= pauses[0] <= 1.1
+    assert all(1 <= each <= 2.1 for each in pauses[1:])
+
+
+async def test_the_pauses_start_over_after_a_term_that_has_lasted(zk):
+    began = []
+
+    async def work(term):
+        began.append(trio.current_time())
+        await trio.sleep(60 if len(began) == 3 else 0)
+        raise OSError
+
+    with pytest.raises(OSError, match=r"^$"):
+        await zk.run_leader("/svc", work, restart=client.Backoff(first=1, longest=60, times=2))
+    assert len(began) == 5
+    assert began[3] - began[2] <= 61.1
+
+
+async def test_a_candidate_whose_client_is_closed_does_not_try_again(fake, caplog):
+    async with fake.connect() as zk:
+        pass
+    with trio.fail_after(60), pytest.raises(client.ClientClosed):
+        await zk.run_leader("/service", print, restart=client.Backoff())
+    assert caplog.messages == []
+
+
+async def test_an_observer_takes_no_persistent_child_for_a_candidate(fake, zk):
+    await zk.create("/svc/block-0000000000", makepath=True)
+    for _ in range(10):  # an observer that keeps listing fails
+        fake.before(OpCode.GET_CHILDREN2, lambda: None)
+    fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
+    assert await anext(zk.observe("/svc")) is None
+
+
+def test_not_even_the_first_pause_is_longer_than_the_longest():
+    assert max(client.Backoff(first=10, longest=1, times=3).pauses()) <= 1
+
+
+async def test_a_leader_that_has_resigned_stands_again_after_a_second(zk):
+    began = []
+
+    async def work(term):
+        began.append(trio.current_time())
+        if len(began) == 1:
+            term.resign()
+            await trio.sleep_forever()
+
+    await zk.run_leader("/svc", work)
+    assert began[1] - began[0] == pytest.approx(1)
+
+
+async def test_a_leader_writes_all_its_znodes_and_goes_on_watching_them(fake, zk):
+    with trio.fail_after(1), pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lead("/e", b"old") as term:
+            await zk.create("/e/news", b"new")  # from now on it watches each znode
+            await until_quiet()
+            await term.update(b"new")
+            await zk.delete("/e/news")
+            await until_quiet()
+            published = [znode.data for _path, znode in fake.tree.items("/e")[1:]]
+            fake.tree.delete(f"/e/{contenders(fake, '/e')[0]}")
+            await trio.sleep_forever()
+    assert published == [b"new"] * 4
+
+
+async def test_work_that_meets_another_client_that_is_closed_is_run_again(zk):
+    errors = [client.ClientClosed("another client")]
+
+    async def work(_term):
+        if errors:
+            raise errors.pop()
+        return "done"
+
+    assert await zk.run_leader("/svc", work, restart=client.Backoff()) == "done"
+
+
+async def test_a_term_keeps_its_value_when_the_write_is_refused(fake, zk):
+    async with zk.lead("/svc", b"old") as term:
+        fake.refuse_next(OpCode.SET_DATA, client.NoAuth.code)
+        with pytest.raises(client.NoAuth):
+            await term.update(b"new")
+        assert term.value == b"old"
+
+
+async def test_a_leader_whose_znode_goes_as_it_names_a_successor_loses_its_term(fake, zk):
+    await zk.create("/e")
+    with pytest.raises(client.LockLost, match="deleted") as lost:
+        async with zk.lead("/e") as term:
+            await until_quiet()
+            (own,) = contenders(fake, "/e")
+            fake.tree.put("/e/next__lock__0000000099", b"next")
+            fake.before(OpCode.MULTI, partial(fake.tree.delete, f"/e/{own}"))
+            fake.before(OpCode.MULTI, partial(fake.tree.delete, "/e/next__lock__0000000099"))
+            with trio.CancelScope(shield=True):
+                await term.resign_to(b"next")
+    assert isinstance(lost.value.__cause__, client.LockLost), "it does not try again"
+
+
+async def test_an_observer_that_is_cancelled_while_it_reads_sees_the_leader_later(fake, zk, other):
+    async with zk.observe("/svc") as leaders:
+        assert await anext(leaders) is None
+        async with other.lead("/svc", b"me"):
+            await until_quiet()
+            with trio.CancelScope() as reading:
+                fake.before(OpCode.GET_CHILDREN2, reading.cancel)
+                await anext(leaders)
+            assert reading.cancelled_caught
+            with trio.fail_after(1):
+                assert (await anext(leaders)).data == b"me"
+
+
+async def test_an_observer_sees_a_leader_that_comes_just_before_its_watch(fake, zk):
+    await zk.create("/e")
+    fake.before(OpCode.GET_CHILDREN2, list)  # the first listing sets no watch
+    fake.before(OpCode.GET_CHILDREN2, partial(fake.tree.put, "/e/a__lock__0000000000", b"new"))
+    async with zk.observe("/e") as leaders:
+        assert (await anext(leaders)).data == b"new"
+
+
+async def test_a_leader_that_stands_again_logs_its_loss(fake, zk, caplog):
+    async def work(term):
+        if zk.session is first:
+            fake.expire(zk.session.id)
+            await trio.sleep(20)
+
+    first = zk.session
+    await zk.run_leader("/svc", work)
+    assert caplog.text.count("leadership lost") == 1
+
+
+async def test_run_leader_stands_with_its_data_layout_and_way_of_proof(fake, zk):
+    async def work(term):
+        (name,) = contenders(fake, "/svc")
+        return name[:3], fake.tree[f"/svc/{name}"].data, term.prove
+
+    found = await zk.run_leader("/svc", work, b"me", layout="curator", prove="ping")
+    assert found == ("_c_", b"me", "ping")

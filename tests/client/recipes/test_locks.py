@@ -1,0 +1,339 @@
+"""Locks as scopes: order, tokens, loss, release, and several locks at once.
+
+`test_cancellation.py` cancels at every checkpoint, amid lost requests and replies. Where a test
+says what happens elsewhere, other clients' locks are known for it.
+"""
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from coord import client
+from coord.client.recipes.layouts import LOCKS
+from coord.wire.numbers import OpCode
+from tests.client.conftest import at_real_servers, layouts
+from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet
+
+# Order.
+
+
+@pytest.mark.parametrize(
+    ("take", "reads_max"),
+    [
+        (lambda zk: zk.lock("/x"), 2),
+        # Who is in the door looks for kazoo's permits, and at the limit and ours; the next comes.
+        (lambda zk: zk.semaphore("/x", 1), 8),
+    ],
+    ids=["lock", "semaphore"],
+)
+async def test_one_that_leaves_wakes_one_only(fake, zk, nursery, take, reads_max):
+    async def contend():
+        async with fake.connect() as own, take(own):
+            await trio.sleep(1)
+
+    def reads():
+        return fake.requests[OpCode.GET_CHILDREN2] + fake.requests[OpCode.GET_DATA]
+
+    async with take(zk):
+        for _ in range(20):
+            nursery.start_soon(contend)
+        await until_quiet()
+        before = reads()
+    await until_quiet()
+    assert reads() - before <= reads_max
+
+
+async def test_a_lock_costs_one_look_and_two_writes_and_nothing_to_who_tries_beside_it(fake, zk):
+    await zk.ensure_path("/x")
+    before = fake.requests.copy()
+    async with zk.lock("/x", b"me") as held:
+        total = fake.requests.total()
+        assert await is_taken(zk.lock("/x", wait=False))
+        assert fake.requests.total() == total
+        (name,) = contenders(fake, "/x")
+        node = fake.tree[f"/x/{name}"]
+        assert (node.czxid, node.owner, node.data) == (held.token, zk.session.id, b"me")
+    sent = fake.requests - before
+    assert sent[OpCode.MULTI] == 2
+    assert sent[OpCode.GET_CHILDREN2] == 1
+
+
+async def test_a_path_that_was_made_for_a_lock_goes_when_nobody_uses_it(fake, zk):
+    for hold in (zk.lock("/a"), zk.read_lock("/b"), zk.lead("/c")):
+        async with hold:
+            pass
+    assert fake.requests[OpCode.CREATE_CONTAINER] == 3
+
+
+KAZOO = {"layout": "kazoo"}
+TRIES = {
+    "lock": (lambda zk: zk.lock("/x"), lambda zk: zk.lock("/x", wait=False)),
+    "kazoo's": (lambda zk: zk.lock("/x", **KAZOO), lambda zk: zk.lock("/x", **KAZOO, wait=False)),
+    "write": (lambda zk: zk.read_lock("/x"), lambda zk: zk.write_lock("/x", wait=False)),
+    "read": (lambda zk: zk.lock("/x"), lambda zk: zk.read_lock("/x", wait=False)),
+    "permit": (lambda zk: zk.semaphore("/x", 1), lambda zk: zk.semaphore("/x", 1, wait=False)),
+}
+
+
+@pytest.mark.parametrize(("hold", "attempt"), TRIES.values(), ids=TRIES)
+async def test_trying_looks_first_and_writes_nothing_in_vain(fake, zk, other, hold, attempt):
+    async with hold(other):
+        zxid = fake.tree.zxid
+        assert await is_taken(attempt(zk))
+        assert fake.tree.zxid == zxid
+    assert not await is_taken(attempt(zk))
+    fake.before(OpCode.GET_CHILDREN2, lambda: fake.expire(zk.session.id))
+    assert not await is_taken(attempt(zk))  # it looks again in the new session
+
+
+async def test_a_task_does_not_wait_for_itself(zk):
+    async with zk.read_lock("/x"), zk.lock("/y"), zk.lease("/z", 9):
+        for lock in (zk.write_lock("/x"), zk.read_lock("/x"), zk.lock("/y"), zk.lease("/z", 9)):
+            with pytest.raises(RuntimeError, match="itself"):
+                await lock.__aenter__()
+    assert not await is_taken(zk.lock("/y", wait=False))
+
+
+# Loss.
+@at_real_servers
+async def test_expiry_cancels_the_body_and_raises(fake, zk):
+    with pytest.raises(client.LockLost, match="expired") as caught:
+        async with zk.lock("/x") as held:
+            fake.expire(zk.session.id)
+            await trio.sleep_forever()
+    assert (caught.value.path, caught.value.token) == ("/x", held.token)
+    assert trio.current_time() < 1
+    async with zk.lock("/x") as again:
+        assert again.token > held.token
+
+
+@pytest.mark.parametrize(
+    ("prove", "syncs", "pings"), [("ping", range(1), range(25, 50)), ("sync", range(50, 99), None)]
+)
+async def test_a_hold_is_proved_again_and_again(fake, prove, syncs, pings):
+    async with fake.connect(prove=prove) as zk:
+        async with zk.lock("/x") as held:
+            await trio.sleep(100)
+            held.check()
+        assert fake.requests[OpCode.SYNC] in syncs
+        assert pings is None or fake.requests[OpCode.PING] in pings
+
+
+async def test_a_loss_is_not_passed_over_when_the_body_ends_by_itself(fake, zk):
+    with pytest.raises(client.LockLost, match="gone") as caught:
+        async with zk.lock("/x") as held:
+            fake.tree.delete(held.guard().path)
+    assert caught.value.__notes__ == ["the body ran to its end all the same"]
+
+
+async def test_an_error_of_the_body_comes_out_and_is_kept_when_the_lock_is_lost_too(fake, zk):
+    with pytest.raises(KeyError):
+        async with zk.lock("/x"):
+            raise KeyError("mine")
+    assert fake.tree.names("/x") == []
+    with pytest.raises(client.LockLost) as caught:
+        async with zk.lock("/x"):
+            try:
+                fake.expire(zk.session.id)
+                await trio.sleep_forever()
+            finally:
+                raise KeyError("mine")
+    assert isinstance(caught.value.__cause__, KeyError)
+
+
+@pytest.mark.parametrize("quietly", [False, True])
+async def test_one_that_waited_while_its_session_was_expired_joins_anew(fake, zk, other, quietly):
+    """Quietly: the session is gone before the holder leaves, and its server has not told."""
+    owners = []
+
+    async def wait_for_it():
+        async with zk.lock("/x"):
+            (name,) = contenders(fake, "/x")
+            owners.append((fake.tree[f"/x/{name}"].owner, zk.session.id))
+
+    async with trio.open_nursery() as nursery, other.lock("/x"):
+        nursery.start_soon(wait_for_it)
+        await trio.sleep(1)
+        expired = zk.session.id
+        fake.expire(expired, quietly=quietly)
+        await trio.sleep(0 if quietly else 1)
+    assert owners == [(zk.session.id, zk.session.id)]
+    assert zk.session.id != expired
+
+
+async def test_a_znode_of_an_earlier_session_is_not_taken_for_ours(fake, zk):
+    """The server of the new session still shows it: elsewhere it was adopted, and two held."""
+    await zk.ensure_path("/x")
+    old = zk.session.id
+
+    def expire_and_lag():
+        (name,) = contenders(fake, "/x")
+        fake.expire(old)
+        fake.tree.put(f"/x/{name}", b"", owner=old)
+
+    fake.drop_reply(OpCode.MULTI, then=expire_and_lag)
+    assert await is_waited_for(zk.lock("/x"), 5)
+    (name,) = contenders(fake, "/x")
+    assert fake.tree[f"/x/{name}"].owner == old != zk.session.id
+
+
+@pytest.mark.parametrize(
+    ("deleted", "expected"),
+    [
+        (0, [("first", 0), ("second", 5), ("third", 5)]),
+        (1, [("first", 5), ("third", 5), ("second", 5)]),
+    ],
+    ids=["of the holder", "of one that waits"],
+)
+async def test_a_lock_of_which_a_znode_is_deleted_has_one_holder(fake, deleted, expected):
+    """Elsewhere both took it for held: the one whose znode had gone, and the one behind it."""
+    stays: list[tuple[str, int]] = []
+
+    async def hold(name):
+        async with fake.connect() as who:
+            with suppress(client.LockLost):
+                async with who.lock("/x"):
+                    came_at = trio.current_time()
+                    try:
+                        await trio.sleep(5)
+                    finally:
+                        stays.append((name, round(trio.current_time() - came_at)))
+
+    places: list[str] = []
+    async with trio.open_nursery() as nursery:
+        for name in ("first", "second", "third"):
+            nursery.start_soon(hold, name)
+            await trio.sleep(0.1)
+            places += set(contenders(fake, "/x")) - set(places)
+        fake.tree.delete(f"/x/{places[deleted]}")
+        began = trio.current_time()
+    assert trio.current_time() - began == pytest.approx(sum(stay for _, stay in stays), abs=0.5)
+    assert stays == expected
+
+
+async def test_one_that_has_lost_an_alias_does_not_go_in_beside_who_knows_it_so(fake, zk, other):
+    came: list[tuple[str, float]] = []
+
+    async def stay(who, layout):
+        async with who.lock("/x", layout=layout):
+            came.append((layout, round(trio.current_time() - began)))
+            await trio.sleep(5)
+
+    async with fake.connect() as first, trio.open_nursery() as nursery, first.lock("/x"):
+        for who, layout in ((zk, "coord"), (other, "kazoo")):
+            nursery.start_soon(stay, who, layout)
+            await trio.sleep(0.1)
+        known = [name for name in fake.tree.names("/x") if "__lock__" in name]
+        _, of_the_next, _ = sorted(known, key=lambda name: name[-10:])
+        fake.tree.delete(f"/x/{of_the_next}")
+        began = trio.current_time()
+    assert came == [("kazoo", 0), ("coord", 5)]
+
+
+@layouts
+@pytest.mark.parametrize(
+    ("numbers", "has_order"),
+    [(["2147483647"], True), (["2147483647"] * 2, False), (["-2147483648"], False)],
+)
+async def test_nobody_is_let_in_where_zookeeper_has_no_number(fake, zk, layout, numbers, has_order):
+    """All that come then have the same one, or one below zero: the last may look like the first."""
+    await zk.ensure_path("/x")
+    for owner, number in enumerate(numbers):
+        name = LOCKS[layout].names("write", f"{owner:032x}", owner)[0]
+        fake.tree.put(f"/x/{name}{number}", b"", owner=99)
+    before = fake.tree.names("/x")
+    if has_order:
+        async with zk.lock("/x", layout=layout):
+            pass
+    else:
+        with pytest.raises(ValueError, match="no more numbers for /x,"):
+            await zk.lock("/x", layout=layout).__aenter__()
+    assert fake.tree.names("/x") == before
+
+
+# Release.
+async def test_a_try_in_vain_whose_connection_breaks_leaves_nothing(fake, zk):
+    # The lock looked free, somebody else was quicker, and the deletion meets a dead connection.
+    await zk.ensure_path("/x")
+    quicker = "0" * 32 + "-" + "0" * 15 + "9-0000000000"
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(f"/x/{quicker}", b"", owner=99))
+    fake.drop_request(OpCode.MULTI, lambda: fake.down.add(-1))
+    assert await is_taken(zk.lock("/x", wait=False))
+    assert len(contenders(fake, "/x")) == 2
+    fake.down = set()
+    await trio.sleep(2)
+    assert fake.tree.names("/x") == [quicker]
+
+
+async def test_giving_up_while_no_server_answers_takes_a_second_at_most(fake, zk, other):
+    async with zk.lock("/x"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(other.lock("/x").__aenter__)
+            await trio.sleep(1)
+            leave(fake)
+            gave_up_at = trio.current_time()
+            nursery.cancel_scope.cancel()
+        assert trio.current_time() - gave_up_at <= 1.001
+        fake.down = set()
+        await trio.sleep(2)
+        assert len(contenders(fake, "/x")) == 1
+    assert not await is_taken(other.lock("/x", wait=False))
+
+
+# Several at once.
+async def test_several_locks_come_all_in_the_order_of_their_paths(fake, zk):
+    async with zk.lock_all(["/b", "/a", "/c"], b"me") as helds:
+        assert [each.path for each in helds] == ["/a", "/b", "/c"]
+        assert all(len(contenders(fake, each.path)) == 1 for each in helds)
+        async with zk.transaction() as guarded:
+            for each in helds:
+                guarded.add(each.guard())
+    assert [fake.tree.names(path) for path in ("/a", "/b", "/c")] == [[], [], []]
+
+
+async def test_when_one_of_several_is_taken_or_lost_none_is_kept(fake, zk, other):
+    async with other.lock("/b"):
+        assert await is_taken(zk.lock_all(["/a", "/b"], wait=False))
+        assert fake.tree.names("/a") == []
+        assert await is_waited_for(zk.lock_all(["/a", "/b"]))
+        assert fake.tree.names("/a") == []
+    with pytest.raises(client.LockLost, match="/a"):
+        async with zk.lock_all(["/a", "/b"]) as (first, _):
+            fake.tree.delete(first.guard().path)
+            await trio.sleep_forever()
+    assert fake.tree.names("/b") == []
+
+
+async def test_a_lock_is_lost_with_any_of_its_aliases(fake, zk):
+    with trio.fail_after(1), pytest.raises(client.LockLost, match="deleted"):
+        async with zk.lock("/x"):
+            await until_quiet()
+            fake.tree.delete(f"/x/{next(n for n in fake.tree.names('/x') if '__lock__' in n)}")
+            await trio.sleep_forever()
+    assert fake.tree.names("/x") == []
+
+
+async def test_a_lock_whose_znode_cannot_be_watched_is_lost(fake, zk):
+    fake.refuse_next(OpCode.EXISTS, client.NoAuth.code)
+    with pytest.raises(client.LockLost, match="cannot be watched: NoAuth"):
+        async with zk.lock("/x"):
+            await zk.create("/x/news")  # until the queue changes, the listing's watch suffices
+            await trio.sleep(1)
+
+
+async def test_a_lock_is_released_though_its_queue_can_no_longer_be_listed(fake, zk):
+    async with zk.lock("/x"):
+        for _ in ("the patrol", "the release"):
+            fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
+        fake.tree.put("/x/other", b"")
+        await until_quiet()
+    assert fake.tree.names("/x") == ["other"]
+
+
+async def test_lock_all_as_a_decorator_holds_its_locks_at_each_call(zk):
+    @zk.lock_all(["/a", "/b"])
+    async def holders():
+        return len((await zk.describe_lock("/b")).holders)
+
+    assert [await holders(), await holders()] == [1, 1]

@@ -1,0 +1,125 @@
+"""The requests of `held.client` take effect only while the hold lasts."""
+
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from coord import client
+from coord.wire.numbers import OpCode
+from coord.wire.requests import RemoveWatchesRequest
+from tests.client.conftest import at_real_servers
+from tests.client.recipes.holds import KINDS, held_once, zk
+
+__all__ = ["zk"]
+
+
+async def test_the_bound_client_takes_no_batch_and_removes_watches_without_a_guard(fake, zk):
+    async with zk.lock("/x") as held:
+        with pytest.raises(ValueError, match="a batch can carry no guard"):
+            async with held.client.batch() as batch:
+                batch.create("/a")
+        assert await zk.exists("/a") is None
+        with pytest.raises(client.NoWatcher):
+            await held.client._calls.write(OpCode.REMOVE_WATCHES, RemoveWatchesRequest("/a", 3))
+
+
+@at_real_servers
+async def test_every_write_of_the_bound_client_carries_the_guard(fake, zk):
+    async with zk.lock("/x") as held:
+        before = fake.requests.copy()
+        assert await held.client.create("/a/b", b"1", makepath=True) == "/a/b"
+        stat = await held.client.set("/a/b", b"2")
+        assert (await held.client.get("/a/b")) == (b"2", stat)
+        path, stat = await held.client.create("/a/n-", sequence=True, include_data=True)
+        assert (path, stat.ephemeral_owner) == ("/a/n-0000000001", 0)
+        await held.client.delete("/a", recursive=True)
+        sent = fake.requests - before
+    assert sent[OpCode.MULTI] >= 6
+    assert not sent[OpCode.SET_DATA] + sent[OpCode.CREATE2] + sent[OpCode.DELETE]
+
+
+async def late(bound):
+    async with bound:
+        bound.set_data("/state", b"late")
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda held: held.client.create("/b"),
+        lambda held: held.client.set("/state", b"late"),
+        lambda held: held.client.delete("/state"),
+        lambda held: late(held.transaction()),
+    ],
+)
+async def test_nothing_is_written_once_the_znode_of_the_hold_has_gone(fake, zk, write):
+    with pytest.raises(client.LockLost, match="deleted") as caught:
+        async with zk.lock("/x") as held:
+            fake.before(OpCode.MULTI, lambda: fake.tree.delete(held.guard().path))
+            with trio.CancelScope(shield=True), pytest.raises(client.LockLost, match="gone"):
+                await write(held)
+            await trio.sleep_forever()
+    assert caught.value.__cause__ is None  # the body found what it expected
+    assert (await zk.get("/state")).data == b""
+    assert await zk.exists("/b") is None
+
+
+async def test_a_transaction_of_a_hold_gives_the_results_of_its_writes(zk):
+    async with zk.lock("/x") as held:
+        async with held.transaction() as both:
+            both.create("/a", b"1")
+            both.set_data("/a", b"2")
+        assert both.results[0] == "/a"
+        assert len(both.results) == 2
+        with pytest.raises(client.BadVersion) as caught:
+            async with held.transaction() as both:
+                both.check("/a")
+                both.delete("/a", 9)
+        assert "operation 2 of 2 (delete /a)" in caught.value.__notes__[0]
+
+
+async def test_nothing_goes_on_in_another_session(fake, zk):
+    with pytest.raises(client.LockLost) as caught:
+        async with zk.lock("/x") as held:
+            fake.expire(zk.session.id)
+            with trio.CancelScope(shield=True):
+                await zk.set("/state", b"a plain client goes on in a new session")
+                for request in (held.client.set("/state", b"late"), held.client.get("/state")):
+                    with pytest.raises(client.SessionChanged):
+                        await request
+    assert caught.value.__cause__ is None
+    with pytest.raises(client.SessionChanged):
+        await held.client.exists("/state")
+    assert (await zk.get("/state")).data.startswith(b"a plain client")
+
+
+@pytest.mark.parametrize(
+    ("drop", "outcome", "data"),
+    [("drop_reply", client.OutcomeUnknown, b"1"), ("drop_request", client.SessionChanged, b"")],
+)
+async def test_a_lost_reply_is_decided_though_the_session_ended(fake, zk, drop, outcome, data):
+    # Whether it was done is found out in the new session; done again it is not.
+    with pytest.raises(client.LockLost) as caught:
+        async with zk.lock("/x") as held:
+            getattr(fake, drop)(OpCode.MULTI, lambda number=zk.session.id: fake.expire(number))
+            with trio.CancelScope(shield=True), pytest.raises(outcome):
+                await held.client.set("/state", b"1", 0)
+    assert caught.value.__cause__ is None
+    assert (await zk.get("/state")).data == data
+
+
+@pytest.mark.parametrize("take", [t for k, t in KINDS.items() if k != "lease"])
+async def test_the_bound_client_sends_nothing_any_more(fake, zk, take):
+    bound: list[Any] = []
+    await held_once(zk, take, lambda held: bound.extend([held, held.client]))
+    held, operations = bound
+    sent = fake.requests.total()
+    for ask in (operations.get("/state"), operations.set("/state", b"1"), held.suspended()):
+        with pytest.raises(client.LockLost, match="block has ended"):
+            await ask
+    with pytest.raises(client.LockLost):
+        await held.transaction().commit()
+    assert fake.requests.total() == sent
+    assert held.is_suspended

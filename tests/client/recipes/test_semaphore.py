@@ -1,0 +1,141 @@
+"""A semaphore admits at most its limit, and leaves no free permit unused."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from coord.wire.numbers import OpCode
+from tests.client.cancelling import ephemerals
+from tests.client.conftest import at_real_servers, layouts
+from tests.client.recipes.room import Room
+from tests.client.waiting import is_taken, is_waited_for
+
+
+async def test_of_two_first_limits_of_a_semaphore_the_earlier_one_stays(fake, zk):
+    fake.before(OpCode.SET_DATA, partial(fake.tree.put, "/x", b"1"))
+    async with zk.semaphore("/x", 5):
+        assert fake.tree["/x"].data == b"1"
+
+
+async def test_a_semaphore_refuses_the_path_of_curators(zk, other):
+    async with other.semaphore("/s", 2, layout="curator"):
+        with pytest.raises(ValueError, match='pass layout="curator"'):
+            await is_taken(zk.semaphore("/s", 2))
+
+
+@pytest.mark.parametrize(
+    ("waiter", "error", "why"),
+    [
+        (f"/s/door/{0:032x}-{0:016x}-", trio.WouldBlock, "kept the door of /s busy for 1 s"),
+        ("/s-__lock__/a__lock__", ValueError, 'pass layout="kazoo"'),
+    ],
+    ids=["ours", "kazoo"],
+)
+async def test_a_try_takes_no_permit_while_another_client_waits_at_a_door(zk, waiter, error, why):
+    await zk.create(waiter, sequence=True, makepath=True)
+    with pytest.raises(error, match=why):
+        async with zk.semaphore("/s", 2, wait=False):
+            pass
+
+
+async def test_a_semaphore_leaves_foreign_data_and_uses_its_own_limit(fake, zk, other):
+    await zk.create("/s", b"exports")
+    async with zk.semaphore("/s", 1):
+        assert await is_taken(other.semaphore("/s", 1, wait=False))
+    assert fake.tree["/s"].data == b"exports"
+
+
+async def test_a_try_does_not_wait_for_a_permit_that_goes_while_it_passes_the_door(fake, zk):
+    await zk.set_limit("/s", 1)
+    await zk.create("/s/permits")
+    fake.before(OpCode.CREATE2, partial(fake.tree.put, "/s/permits/theirs", b""))
+    assert await is_taken(zk.semaphore("/s", wait=False))
+
+
+async def test_the_limit_0_closes_a_semaphore(zk):
+    await zk.set_limit("/s", 0)
+    assert await is_waited_for(zk.semaphore("/s", 3))
+
+
+# Semaphores.
+@at_real_servers
+@layouts
+async def test_as_many_are_inside_as_the_limit_says(fake, zk, other, layout):
+    room = Room()
+    async with trio.open_nursery() as nursery:
+        for number in range(8):
+            permit = (zk, other)[number % 2].semaphore("/s", 3, layout=layout)
+            nursery.start_soon(room.stay, str(number), permit)
+            await trio.sleep(0.01)
+        await trio.sleep(0.1)
+        assert len(room.inside) == 3
+    assert room.most == 3
+    assert sorted(room.came) == [str(number) for number in range(8)]
+    assert room.came[:3] == ["0", "1", "2"]
+    assert 3 < trio.current_time() < 3.7
+    assert ephemerals(fake) == []
+
+
+async def test_any_permit_that_comes_back_is_taken_at_once(zk, nursery):
+    # Not only that of the one that came a limit's number of places before.
+    room = Room()
+    for name, seconds in (("a", 100), ("b", 1), ("c", 1)):
+        nursery.start_soon(room.stay, name, zk.semaphore("/s", 2), seconds)
+        await trio.sleep(0.1)
+    await trio.sleep(1.5)
+    assert room.came == ["a", "b", "c"]
+
+
+async def test_a_raised_limit_lets_more_in_and_a_lowered_one_takes_none_away(zk, other, nursery):
+    room = Room()
+    for number in range(4):
+        nursery.start_soon(room.stay, str(number), zk.semaphore("/s", 1), 10 * (number + 1))
+        await trio.sleep(0.1)
+    assert len(room.inside) == 1
+    await other.set_limit("/s", 4)
+    await trio.sleep(1)
+    assert len(room.inside) == 4
+    await other.set_limit("/s", 2)
+    nursery.start_soon(room.stay, "late", zk.semaphore("/s"), 1)
+    await trio.sleep(25)
+    assert len(room.inside) == 2
+    assert "late" not in room.came
+    await trio.sleep(6)
+    assert room.came[-1] == "late"
+
+
+async def test_the_limit_that_stands_there_counts(fake, zk):
+    with pytest.raises(ValueError, match="no limit yet"):
+        await zk.semaphore("/s").__aenter__()
+    async with zk.semaphore("/s", 1):
+        assert await is_taken(zk.semaphore("/s", 5, wait=False))
+    assert (await zk.get("/s")).data == b"1"
+    fake.before(OpCode.MULTI, lambda: fake.tree.put("/s", b"0"))  # after its look at the limit
+    assert await is_waited_for(zk.semaphore("/s"))
+    assert ephemerals(fake) == []
+
+
+async def test_who_has_lost_its_place_in_the_door_takes_no_permit(fake, zk):
+    # Its znode in the door is deleted between its look at the permits and its own permit.
+    async with zk.semaphore("/s", 1):
+        pass
+    deleted: list[str] = []
+
+    def delete_entry():
+        deleted.extend(ephemerals(fake))
+        fake.tree.delete(*deleted)
+
+    fake.before(OpCode.MULTI, delete_entry)
+    async with zk.semaphore("/s", 1):
+        assert "/door/" in deleted[0]
+        _alias, permit = ephemerals(fake)
+        assert "/permits/" in permit
+
+
+async def test_whatever_a_semaphore_writes_may_lose_its_reply(fake, zk):
+    for opcode in (OpCode.SET_DATA, OpCode.MULTI):
+        fake.drop_reply(opcode)
+        async with zk.semaphore(f"/s{opcode}", 2):
+            assert len(ephemerals(fake)) == 2
+        assert ephemerals(fake) == []

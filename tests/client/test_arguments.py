@@ -1,0 +1,230 @@
+"""An invalid argument is refused before anything is sent, and the error names it."""
+
+import datetime
+import pickle
+from datetime import timedelta
+from decimal import Decimal
+from math import inf
+
+import pytest
+import trio
+
+from coord import client
+from tests.client.conftest import at_real_servers
+from tests.client.waiting import enter, told
+
+HOLDS = {
+    "lock": lambda zk, **how: zk.lock("/a", **how),
+    "read_lock": lambda zk, **how: zk.read_lock("/a", **how),
+    "write_lock": lambda zk, **how: zk.write_lock("/a", **how),
+    "lock_all": lambda zk, **how: zk.lock_all(["/a", "/b"], **how),
+    "lead": lambda zk, **how: zk.lead("/a", **how),
+    "semaphore": lambda zk, **how: zk.semaphore("/a", 1, **how),
+    "lease": lambda zk, **how: zk.lease("/a", 60, **how),
+    "claim": lambda zk, **how: zk.queue("/all").claim(**how),
+}
+
+
+OF_NO_ROOT = ("counter", "value", "lock", "lead", "queue", "barrier")
+
+
+@pytest.mark.parametrize("name", HOLDS)
+async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
+    hold, rival = HOLDS[name], {"read_lock": "write_lock", "claim": "lock"}.get(name, name)
+    async with fake.connect() as other, HOLDS[rival](other):
+        began = trio.current_time()
+        with pytest.raises(trio.WouldBlock, match=r"3 s have passed: waited for .*/a"):
+            await enter(hold(zk, wait=3))
+        assert trio.current_time() - began == pytest.approx(3, abs=0.5)
+        with pytest.raises(ValueError, match="wait must be True, False or seconds, not '3s'"):
+            hold(zk, wait="3s")
+    if name == "claim":
+        await zk.queue("/all").put(b"")
+    async with hold(zk, wait=timedelta(seconds=3)):
+        await trio.sleep(5)  # the limit is not the body's
+
+
+async def test_wait_keeps_the_meaning_of_what_stands_for_true_and_false(fake, zk):
+    async with fake.connect() as other, other.read_lock("/a"):
+        for wait in (0, -1, None, ""):
+            with pytest.raises(trio.WouldBlock, match="held by somebody else"):
+                await enter(zk.lock("/a", wait=wait))
+        for wait in (1, "yes"):
+            with pytest.raises(trio.TooSlowError), trio.fail_after(3):
+                await enter(zk.lock("/a", wait=wait))
+        with pytest.raises(trio.WouldBlock, match=r"2\.5 s have passed"), trio.fail_after(5):
+            await enter(zk.lock("/a", wait=Decimal("2.5")))
+        async with zk.read_lock("/a") as reading:
+            with pytest.raises(trio.WouldBlock, match=r"0\.5 s have passed"):
+                await enter(reading.upgrade(wait=0.5))
+
+
+FLAGS = {
+    "create": "ephemeral sequence makepath include_data container idempotent marked",
+    "delete": "recursive idempotent",
+    "set": "idempotent",
+    "put": "idempotent",
+    "get_children": "include_data",
+    "add_watch": "recursive",
+    "events": "recursive fill",
+}
+
+
+@pytest.mark.parametrize("odd", ["false", "0", 30, 0.5])
+async def test_a_number_or_a_text_that_is_no_flag_is_refused(zk, odd):
+    await zk.create("/a/b", makepath="yes", ephemeral=1, sequence=0)
+    for method, flags in FLAGS.items():
+        for flag in flags.split():
+            with pytest.raises(ValueError, match=f"{flag} must be True or False, not {odd!r}"):
+                await getattr(zk, method)("/a", *[b""] * (method in ("set", "put")), **{flag: odd})
+    for many in (zk.batch(), zk.transaction()):
+        with pytest.raises(ValueError, match="ephemeral must be"):
+            many.create("/c", ephemeral=odd)
+    assert await zk.exists("/a/b")
+
+
+@at_real_servers
+async def test_a_refused_path_says_which_character_and_why(fake, zk):
+    names = {"🚀": "U+1F680 ROCKET), which is beyond U+FFFF", "a\n": "U+000A), which is a control"}
+    for name, why in {**names, "\uf8ff": "private use", "..": "the name '..'"}.items():
+        transaction = zk.transaction()
+        transaction.create(f"/{name}")
+        for call in (
+            zk.create(f"/{name}"),
+            zk.create(f"/{name}/a", makepath=True),
+            zk.put(f"/{name}", b""),
+            zk.get(f"/{name}"),
+            enter(zk.lock(f"/{name}")),
+            transaction.commit(),
+        ):
+            with pytest.raises((client.BadArguments, client.NoNode)) as caught:
+                await call
+            assert why in str(pickle.loads(pickle.dumps(caught.value)))
+            assert caught.value.args[0].startswith(f"/{name}")
+
+
+async def test_a_path_that_is_not_sent_says_why(zk):
+    faults = {
+        "a": "not begin with",
+        "/a/": "ends with",
+        "/a//b": "two slashes",
+        "/\udce4": "U.DCE4",
+    }
+    for path, why in faults.items():
+        with pytest.raises(ValueError, match=why):
+            await zk.create(path)
+
+
+@at_real_servers
+@pytest.mark.parametrize("call", ["exists", "create", "ensure_path"])
+async def test_an_identity_without_a_scheme_is_named_and_not_shown(fake, call, caplog):
+    with pytest.raises(client.ZooKeeperError, match="COORD_AUTH=digest:USER:PASSWORD") as caught:
+        async with fake.connect(auth="ann:hush") as zk:
+            await getattr(zk, call)("/a")
+    assert not {"ann", "hush"} & set((told(caught.value) + caplog.text).replace(":", " ").split())
+
+
+async def test_a_flag_takes_true_in_any_case(zk):
+    assert await zk.create("/a/b", makepath="TRUE") == "/a/b"
+
+
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (lambda zk: zk.set_limit("/a", -1), "admits -1"),
+        (lambda zk: zk.semaphore("/a", 0), "admits 0"),
+        (lambda zk: zk.keep("/a", seconds=0), "not for 0"),
+        (lambda zk: zk.keep("/a", seconds=inf), "not for inf"),
+        (lambda zk: zk.put_many(5), "znodes must be as"),
+        (lambda zk: zk.put_many([("/a", b"1", 0)]), "znodes must be as"),
+        (lambda zk: zk.add_auth("sasl", "ann:secret"), r"give it to connect\(\)"),
+        (lambda _: client.ClientConfig("a", tls="yes"), "tls: 'yes' is neither true nor false"),
+    ],
+)
+async def test_an_invalid_argument_is_named_and_nothing_is_written(fake, zk, call, message):
+    with pytest.raises(ValueError, match=message):
+        await call(zk)
+    assert fake.tree.names("/") == []
+
+
+async def test_the_invalid_argument_of_a_transaction_is_named(zk):
+    with pytest.raises(ValueError, match=r"write 'text'\.encode\(\)"):
+        async with zk.transaction() as both:
+            both.check("/")
+            both.create("/a", "text")
+
+
+@pytest.mark.parametrize(
+    ("path", "meant"),
+    [("", "/name"), ("a", "/a"), ("/a/", "/a"), ("//a", "/a"), ("/a//b", "/a/b"), ("a/b/", "/a/b")],
+)
+async def test_a_path_that_others_may_write_otherwise_is_refused_here(zk, path, meant):
+    """kazoo takes these for the path named, Java's client refuses them: nobody makes two znodes."""
+    with pytest.raises(ValueError, match=f"no path: write '{meant}'"):
+        await zk.get(path)
+    with pytest.raises(ValueError, match=f"no path: write '{meant}'"):
+        zk.lock(path)
+
+
+# Arguments that cannot be meant.
+async def bound_permissions(zk):
+    async with zk.lock("/locks/x") as lock:
+        await lock.client.set_acls("/locks", client.OPEN_ACL)
+
+
+async def in_batch(zk):
+    async with zk.batch() as batch:
+        batch.set("/a", "text")
+
+
+@pytest.mark.parametrize(
+    ("call", "right"),
+    [
+        (lambda zk: zk.create("/a", "text"), r"data must be bytes.*'text'.encode\(\)"),
+        (lambda zk: zk.set("/a", {"a": 1}), "data must be bytes, not {'a': 1}: see zk.typed"),
+        (in_batch, "data must be bytes"),
+        (lambda zk: zk.lock("/a", "host 7").__aenter__(), "data must be bytes"),
+        (lambda zk: zk.get(b"/a"), "path must be a text"),
+        (lambda zk: zk.delete("/a", "3"), "version must be a whole number"),
+        (lambda zk: zk.create("/a", acl="all"), "acl must be a list of client.Acl"),
+        (lambda zk: zk.create("/a", acl=client.OPEN_ACL[0]), "acl must be a list of client.Acl"),
+        (lambda zk: zk.create("/a", ttl="60"), "ttl must be a number"),
+        (lambda zk: zk.create("/a", ttl=datetime.timedelta(1)), "ttl must be a number"),
+        (lambda zk: zk.create("/a", ephemeral=True, ttl=1.0), "ephemeral"),
+        (lambda zk: zk.create("/a", container=True, sequence=True), "number"),
+        (lambda zk: zk.put_many(["/a"]), "znodes must be as"),
+        (lambda zk: zk.value("/b").update(lambda _data: None), "change must return bytes"),
+        (lambda zk: zk.fence("/b").admit("5"), "token must be a whole number"),
+        (lambda zk: zk.semaphore("/a", 2.5).__aenter__(), "limit must be a whole number"),
+        (lambda zk: zk.member("/a", name=5).__aenter__(), "5 is no name for a member"),
+        (lambda zk: zk.discover("/a", "fast").__aenter__(), "strategy must be one of round_robin"),
+        (lambda zk: zk.lease("/a", "60").__aenter__(), "seconds must be a number"),
+        (lambda zk: zk.counter("/a").add("1"), "amount must be a whole number, not '1'"),
+        (lambda zk: zk.counter("/a").set(1.5), "number must be a whole number, not 1.5"),
+        (lambda zk: zk.counter("/a").add(1, guard="/a"), r"must be what held.guard\(\) returns"),
+        (lambda zk: zk.transaction().add("/a"), r"must be what held.guard\(\) returns"),
+        (lambda zk: zk.typed("/a", int).create("5"), "an object of int is needed, not '5'"),
+        (lambda zk: zk.run_leader("/a", "called"), "work must be a function"),
+        (lambda zk: zk.member("/a", check="called").__aenter__(), "check must be a function"),
+        (lambda zk: client.connect("a", session="0x1").__aenter__(), r"zk.export_session\(\)"),
+        (lambda zk: zk.lock("/a", prove="yes").__aenter__(), 'prove must be "sync" or "ping"'),
+        (lambda zk: zk.lock_all("/a").__aenter__(), r"paths must be a list: \['/a'\]"),
+        (bound_permissions, "guard"),  # no transaction can hold it
+        (lambda zk: zk.lock_all(["/a", "/b", "/a"]), "twice"),
+        (lambda zk: zk.member("/a", name="b/c"), "no name"),
+        (lambda zk: zk.lease("/a", 0), "some seconds"),
+        (lambda zk: zk.queue("/a", attempts=0), "attempts must be 1 at least"),
+        (lambda zk: zk.queue("/a", bucket_entries=0), "bucket_entries must be 1 at least"),
+        (lambda zk: zk.read_lock("/a", layout="zk"), "coord, curator, kazoo"),
+        (lambda zk: zk.semaphore("/a", 0), "admits 0"),
+        (lambda zk: zk.semaphore("/a", layout="curator"), "must be given"),
+        (lambda zk: zk.semaphore("/a", 1, layout="zk"), "no semaphore"),
+        (lambda zk: zk.semaphore("/", 1), "root"),
+        (lambda zk: zk.lease("/", 1), "root"),
+        *((lambda zk, use=use: getattr(zk, use)("/"), "root") for use in OF_NO_ROOT),
+    ],
+)
+async def test_an_argument_that_cannot_be_is_named_with_what_would_be_right(zk, call, right):
+    with pytest.raises(ValueError, match=right):
+        await call(zk)
+    assert await zk.exists("/a") is None

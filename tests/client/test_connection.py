@@ -1,0 +1,578 @@
+"""One connection: how requests share it, what is seen of them, and what their replies prove."""
+
+import logging
+import os
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+from trio.testing import memory_stream_pair, wait_all_tasks_blocked
+
+from coord import client, jute
+from coord.client.config import ClientConfig
+from coord.client.connection import (
+    OUTBOX_BYTES_MAX,
+    XID_MAX,
+    ConnectionBroken,
+    Pending,
+    SessionConnection,
+    attach,
+    attach_read_only,
+    log_in,
+)
+from coord.client.errors import ReplyLost
+from coord.client.session import Proofs, Session
+from coord.wire.connection import ClientState, Reply, ServerConnection
+from coord.wire.digest_md5 import REALM
+from coord.wire.frames import encode_frame, encode_notification, encode_reply
+from coord.wire.numbers import OpCode, Xid
+from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.wire.requests import (
+    DeleteRequest,
+    GetDataRequest,
+    GetEphemeralsReply,
+    SaslReply,
+    SetDataRequest,
+    SyncRequest,
+)
+from tests.client.test_session import Rest
+from tests.client.waiting import leave, until_quiet
+
+
+@pytest.fixture
+async def ends():
+    """An open connection, and the socket at which its bytes arrive."""
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        stream = trio.SocketStream(ours)
+        connection = SessionConnection(stream, 0, 10, trio.current_time, print, list)
+        connection._wire._state = ClientState.OPEN
+        yield connection, theirs
+
+
+def write(data):
+    return Pending(OpCode.SET_DATA, SetDataRequest("/a", data, -1))
+
+
+# On their way.
+
+
+async def test_requests_under_way_are_bounded(fake):
+    fake.mute = {OpCode.EXISTS}
+    async with fake.connect(in_flight=20) as zk, trio.open_nursery() as nursery:
+        for _ in range(30):
+            nursery.start_soon(zk.exists, "/")
+        await trio.sleep(1)
+        assert fake.requests[OpCode.EXISTS] == 20
+        fake.mute = set()
+        fake.cut()  # they are repeated, and the rest follows
+    assert fake.requests[OpCode.EXISTS] == 20 + 30
+
+
+async def test_a_cancelled_request_does_not_disturb_the_next(fake, zk):
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await zk.create("/never")  # is not even sent
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        async with zk.batch() as batch:
+            batch.create("/never")
+    with trio.CancelScope() as scope:
+        fake.before(OpCode.CREATE2, scope.cancel)
+        await zk.create("/a", b"1")
+    assert scope.cancelled_caught
+    assert (await zk.get("/a")).data == b"1"
+    assert await zk.exists("/never") is None
+
+
+async def test_a_reply_out_of_turn_breaks_the_connection_and_nothing_else(fake, zk):
+    (connection,) = fake.connections
+    connection.send(b"\0\0\0\x10" + (77).to_bytes(4) + bytes(12))
+    await trio.sleep(0.1)
+    assert await zk.exists("/") is not None
+    assert fake.requests[OpCode.CREATE_SESSION] == 2
+
+
+async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(attached):
+    connection, theirs = attached
+    connection.post(first := Pending(OpCode.SYNC, SyncRequest("/")))
+    await theirs.send_all(encode_reply(2, 7, 0))
+    await connection.run()
+    assert "not its turn" in connection.lost
+    assert first.error != 0
+
+
+# As they are seen.
+def seen(zk):
+    return [(each.operation, each.path, each.is_sent) for each in zk.pending()]
+
+
+async def test_requests_are_seen_until_they_are_answered(fake):
+    fake.mute = {OpCode.GET_DATA}
+    async with fake.connect(in_flight=1) as zk, trio.open_nursery() as nursery:
+        nursery.start_soon(zk.get, "/")
+        await trio.sleep(1)
+        nursery.start_soon(zk.exists, "/")
+        await trio.sleep(1)
+        sent, waiting = zk.pending()
+        assert sent == client.PendingRequest("get_data", "/", 2.0, True, zk.session)
+        assert waiting == client.PendingRequest("exists", "/", 1.0, False, None)
+        assert f"{sent}, {waiting}" == "get_data / (sent 2.0 s ago), exists / (waits 1.0 s)"
+        fake.mute = set()
+        fake.cut()
+    assert zk.pending() == []
+
+
+async def test_every_request_of_a_batch_is_seen_by_the_path_of_the_client(fake):
+    fake.tree.put("/app", b"")
+    fake.mute = {OpCode.EXISTS}
+    async with fake.connect("one:1/app", in_flight=2) as zk, trio.open_nursery() as nursery:
+        batch = zk.batch()
+        for path in ("/a", "/b", "/c"):
+            batch.exists(path)
+        nursery.start_soon(batch.send)
+        await until_quiet()
+        assert seen(zk) == [("exists", path, path != "/c") for path in ("/a", "/b", "/c")]
+        nursery.cancel_scope.cancel()
+
+
+async def test_what_is_pinned_is_seen_with_its_session(fake, zk):
+    async with zk.lock("/l") as held, trio.open_nursery() as nursery:
+        leave(fake)
+        await until_quiet()
+        nursery.start_soon(held.client.create, "/a")
+        await trio.sleep(1)
+        (waiting,) = (each for each in zk.pending() if each.operation == "multi")
+        assert (waiting.session, waiting.is_sent) == (held.session, False)
+        fake.down = set()
+
+
+async def test_one_that_was_cancelled_is_logged_and_seen_until_its_reply(fake, zk, caplog):
+    caplog.set_level(logging.DEBUG, "client")
+    fake.mute = {OpCode.GET_DATA}
+    with trio.move_on_after(1):
+        await zk.get("/a")
+    assert seen(zk) == [("get_data", "/a", True)]
+    assert caplog.messages == ["nobody waits for the reply to get_data /a"]
+    fake.cut()
+    await until_quiet()
+    assert zk.pending() == []
+
+
+# One connection: what its replies prove, for what it waits, what it knows of requests it loses.
+HELLO = ConnectRequest(0, 3, 10_000, 0, bytes(16), read_only=False)
+
+
+def dialled():
+    ours, theirs = memory_stream_pair()
+    zxid = HELLO.last_zxid_seen
+    return SessionConnection(ours, zxid, 10, trio.current_time, print, lambda: None), theirs
+
+
+def greeting(session_id=1, password=bytes(16)):
+    wire = ServerConnection()
+    wire.receive(encode_frame(jute.encode(HELLO)))
+    return wire.accept(ConnectResponse(0, 10_000, session_id, password))
+
+
+@pytest.fixture
+async def attached(autojump_clock):
+    connection, theirs = dialled()
+    await theirs.send_all(greeting())
+    await connection.greet(None, ClientConfig("one:1"))
+    connection.session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
+    return connection, theirs
+
+
+async def test_a_lost_request_came_after_what_was_answered_but_for_pings(attached):
+    """A server may answer a ping before a write that it has carried out already."""
+    connection, theirs = attached
+    answered, lost = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run)
+        connection.post(answered)
+        connection.post(lost)
+        connection.post_ping()
+        await wait_all_tasks_blocked()
+        await theirs.send_all(encode_reply(1, 7, 0) + encode_reply(Xid.PING, 8, 0))
+        await theirs.aclose()
+    with pytest.raises(ReplyLost) as caught:
+        _ = lost.reply
+    assert answered.reply.zxid == caught.value.zxid == 7
+    assert connection.zxid == 8
+
+
+async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(attached, nursery):
+    """The reply to a credential has no zxid, and changes nothing."""
+    connection, theirs = attached
+    nursery.start_soon(connection.run)
+    connection.post_ping()
+    connection.post_auth("digest", b"ann:secret")
+    assert [each.operation for each in connection.unanswered()] == ["auth"]
+    await theirs.send_all(encode_reply(Xid.PING, 8, 0) + encode_reply(Xid.AUTH, 0, 0))
+    await wait_all_tasks_blocked()
+    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1), then=pytest.fail))
+    await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert lost.loss.zxid == 8
+
+
+async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
+    """The session may be in a new ensemble, where the write has got a lower zxid."""
+    connection, _theirs = attached
+    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))
+    nursery.start_soon(connection.run)
+    await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert lost.loss.zxid == 0
+
+
+async def test_a_request_counts_as_sent_as_soon_as_the_writer_has_taken_it(attached, nursery):
+    connection, _theirs = attached
+    connection.stream.send_stream.send_all_hook = trio.sleep_forever
+    taken, waiting = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
+    nursery.start_soon(connection.run)
+    for each in (taken, waiting):
+        connection.post(each)
+        await wait_all_tasks_blocked()
+    connection.drop("cut")
+    assert (taken.is_lost, waiting.is_unsent) == (True, True)
+
+
+async def test_a_reply_proves_what_was_when_its_request_was_sent(attached, nursery):
+    """The server may have heard it then, and the reply may have been on its way since."""
+    connection, theirs = attached
+    proofs = connection.session.proofs
+    nursery.start_soon(connection.run)
+    await trio.sleep(1)
+    connection.post_ping()
+    await trio.sleep(1)
+    connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
+    await trio.sleep(1)
+    for xid, expected in ((Xid.PING, (1.0, 0.0)), (1, (2.0, 2.0))):
+        await theirs.send_all(encode_reply(xid, 7, 0))
+        await wait_all_tasks_blocked()
+        assert (proofs.heard, proofs.ordered) == expected
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_a_greeting_proves_what_was_when_it_was_made(autojump_clock, is_new):
+    async def answer_later():
+        await trio.sleep(2)
+        await theirs.send_all(greeting())
+
+    connection, theirs = dialled()
+    session = None if is_new else Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
+    await trio.sleep(1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(answer_later)
+        session = await attach(connection, session, ClientConfig("one:1"), trio.current_time)
+    assert (session.proofs.heard, session.proofs.ordered) == (1.0, 1.0)
+
+
+async def test_a_session_that_a_migration_has_renumbered_takes_its_new_id_and_password():
+    async def answer():
+        for reply in (greeting(2, b"new" * 5 + b"!"), encode_reply(1, 7, 0, owned)):
+            await theirs.receive_some()
+            await theirs.send_all(reply)
+
+    connection, theirs = dialled()
+    owned = jute.encode(GetEphemeralsReply(("/mine",)))
+    session = Session(1, bytes(16), Proofs(10.0, 0.0, 0.0))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(answer)
+        assert (
+            await attach(connection, session, ClientConfig("one:1"), trio.current_time) is session
+        )
+    assert (session.id, session.password) == (2, b"new" * 5 + b"!")
+
+
+async def test_an_event_that_comes_with_the_greeting_is_not_lost(autojump_clock):
+    (ours, theirs), events = memory_stream_pair(), []
+    connection = SessionConnection(ours, 3, 10, trio.current_time, events.append, lambda: None)
+    await theirs.send_all(greeting() + encode_notification(1, b"/a", 7))
+    await theirs.send_eof()
+    connection.session = await attach(connection, None, ClientConfig("one:1"), trio.current_time)
+    await connection.run()
+    assert [each.event.path for each in events] == ["/a"]
+
+
+async def test_a_greeting_without_a_timeout_gives_no_session():
+    connection, theirs = dialled()
+    await theirs.send_all(encode_frame(jute.encode(ConnectResponse(0, 0, 0, bytes(16)))))
+    with pytest.raises(ConnectionBroken, match="gives no session"):
+        await attach(connection, None, ClientConfig("one:1"), trio.current_time)
+
+
+async def test_a_server_with_a_quorum_is_not_used_as_a_read_only_one():
+    connection, theirs = dialled()
+    await theirs.send_all(greeting())
+    with pytest.raises(ConnectionBroken, match="not read-only"):
+        await attach_read_only(connection, ClientConfig("one:1"), trio.current_time)
+
+
+async def test_a_write_that_meets_a_moved_session_runs_on_the_next_connection(fake, zk):
+    session = zk.session
+    fake.refuse_next(OpCode.CREATE2, client.SessionMoved.code)
+    assert await zk.create("/a") == "/a"
+    assert (zk.session, session.ended, fake.requests[OpCode.CREATE_SESSION]) == (session, None, 2)
+
+
+@pytest.mark.parametrize("replies", [1, 10], ids=["a long reply", "many replies"])
+@pytest.mark.parametrize(("prove", "why"), [("ping", "fallen silent"), ("sync", "from its leader")])
+async def test_what_comes_before_a_proof_is_waited_for_as_it_comes(attached, replies, prove, why):
+    """Nothing that proves the session can be answered before its end; after it, it must be."""
+    connection, theirs = attached
+    rest = Rest(prove)
+    connection.session.holds.add(rest)
+    reads = [Pending(OpCode.GET_DATA, GetDataRequest("/a", watch=False)) for _ in range(replies)]
+    answers = b"".join(encode_reply(xid, 7, 0, bytes(1000)) for xid in range(1, replies + 1))
+    piece = len(answers) // (20 if replies == 1 else replies) + 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connection.run)
+        for read in reads:
+            connection.post(read)
+        for at in range(0, len(answers), piece):
+            await trio.sleep(1 if replies == 1 else 1.5)
+            await theirs.send_all(answers[at : at + piece])
+            await wait_all_tasks_blocked()
+            assert connection.lost is None
+        assert reads[-1].reply.body == bytes(1000)
+    assert why in connection.lost
+    assert rest.lost_at is None
+
+
+async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attached, nursery):
+    connection, _theirs = attached
+    large = SetDataRequest("/a", bytes(OUTBOX_BYTES_MAX // 5), -1)
+    while connection.room:
+        connection.post(Pending(OpCode.SET_DATA, large))
+    assert len(list(connection.unanswered())) == 5  # of ten, if only their number counted
+    told = []
+    connection._on_room = lambda: told.append(connection.room)
+    nursery.start_soon(connection.run)
+    await wait_all_tasks_blocked()
+    assert told == [5]  # the waiting tasks are woken without any reply
+
+
+@pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])
+async def test_a_connection_that_leads_nowhere_is_given_up_whatever_the_timeout(
+    attached, size, least, most
+):
+    """A long request has the time to travel first."""
+    connection, _theirs = attached
+    connection.session.proofs.timeout = 600
+    began = trio.current_time()
+    connection.post(Pending(OpCode.SET_DATA, SetDataRequest("/a", bytes(size), -1)))
+    await connection.run()
+    assert least < trio.current_time() - began < most
+    assert "fallen silent" in connection.lost
+
+
+async def test_a_slow_request_is_waited_for_while_pings_are_answered(fake):
+    fake.mute = {OpCode.EXISTS}
+    async with fake.connect(session_timeout=40) as zk:
+        with trio.move_on_after(60):
+            await zk.exists("/")
+        assert len(fake.dialled) == 1
+
+
+async def test_a_server_that_answers_no_credential_is_given_up_whatever_the_timeout(attached):
+    connection, _theirs = attached
+    connection.session.proofs.timeout = 600
+    connection.post_auth("digest", b"ann:secret")
+    with trio.fail_after(6):
+        await connection.run()
+
+
+@pytest.mark.parametrize("is_ping_first", [False, True], ids=["they stop", "they are later ones"])
+async def test_replies_excuse_an_overdue_ping_only_while_earlier_ones_arrive(
+    attached, is_ping_first
+):
+    connection, _theirs = attached
+    posts = [lambda: connection.post(Pending(OpCode.SYNC, SyncRequest("/"))), connection.post_ping]
+    for post in reversed(posts) if is_ping_first else posts:
+        post()
+        await trio.sleep(3)
+    if is_ping_first:
+        connection.heard_at = trio.current_time()
+    assert connection._is_overdue(patience=2)
+
+
+async def test_a_write_is_not_repeated_because_a_ping_has_overtaken_its_reply(fake, zk):
+    await zk.create("/a")
+    fake.mute = {OpCode.SET_DATA}
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(zk.set, "/a", b"1")
+        await until_quiet()
+        fake.tree.put("/a", b"1")  # the write is done, and the next ping has its zxid
+        await trio.sleep(6)
+        fake.mute = set()
+        fake.cut()
+    assert (await zk.exists("/a")).version == 1
+
+
+async def test_xids_wrap_around_on_the_same_connection(fake, zk):
+    connection = zk._calls.loop._connection
+    connection._xid = XID_MAX - 2
+    async with zk.batch() as batch:
+        answers = [batch.exists("/none") for _ in range(5)]
+    assert ([each.result() for each in answers], connection.lost) == ([None] * 5, None)
+
+
+async def test_a_resumed_session_has_the_timeout_that_the_new_server_gives(fake, zk):
+    fake.sessions[zk.session.id].timeout_ms = 4000
+    fake.cut()
+    await zk.sync()
+    assert zk.session.timeout == 4
+
+
+async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_silent(fake):
+    async with fake.connect(session_timeout=40) as zk:
+        connection = zk._calls.loop._connection
+        fake.mute = {OpCode.SET_DATA, OpCode.PING}
+        with trio.move_on_after(12):
+            await zk.set("/", bytes(320 * 1024))  # 10 s at the slowest rate
+        assert connection.lost is None
+        await trio.sleep(8)
+        assert connection.lost == "the server has fallen silent"
+
+
+async def test_a_login_refuses_a_server_that_does_not_know_the_password():
+    tokens, sent = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"], []
+
+    class GuessingServer:
+        async def ask_first(self, opcode, request):
+            sent.append(request.token)
+            return Reply(1, 0, 0, jute.encode(SaslReply(tokens.pop(0))))
+
+    with pytest.raises(client.AuthFailed, match="does not know the password"):
+        await log_in(GuessingServer(), b"ann:with:colons")
+    assert b'username="ann",' in sent[-1]
+
+
+async def test_a_credential_whose_reply_is_lost_is_sent_again(fake, zk):
+    fake.drop_request(OpCode.AUTH)
+    with trio.fail_after(5):
+        await zk.add_auth("digest", "ann:secret")
+    assert ("digest", "ann") in await zk.who_am_i()
+
+
+async def test_a_reply_in_two_parts_does_not_excuse_a_later_silence(fake, zk):
+    await zk.create("/large", bytes(200_000))
+    await zk.get("/large")
+    assert not zk._calls.loop._connection._is_amid_reply
+
+
+async def test_a_request_that_cannot_be_encoded_does_not_disturb_those_in_flight(fake, zk):
+    loop = zk._calls.loop
+    connection = loop._connection
+    loop.post(OpCode.SYNC, SyncRequest("/"))
+    with pytest.raises(ValueError, match="must be bytes"):
+        await zk.set("/", "text")
+    await zk.sync()
+    assert connection.lost is None
+
+
+@pytest.mark.parametrize("obstacle", [None, "outbox", "closed"])
+async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(obstacle):
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        stream = trio.SocketStream(ours)
+        connection = SessionConnection(stream, 0, 10, trio.current_time, print, print)
+        connection._wire = SimpleNamespace(encode_request=lambda *request: b"frame")
+        if obstacle == "outbox":
+            connection.post_ping()
+        if obstacle == "closed":
+            ours.close()
+        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
+        assert connection._unsent == (obstacle is not None)
+
+
+async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(nursery):
+    ours, theirs = trio.socket.socketpair()
+    with ours, theirs:
+        stream, large = trio.SocketStream(ours), bytes(4_000_000)
+        connection = SessionConnection(stream, 0, 10, trio.current_time, print, list)
+        frames = [large, b"small"]
+        connection._wire = SimpleNamespace(encode_request=lambda *request: frames.pop(0))
+        nursery.start_soon(connection._write)
+        connection.post_ping()
+        await until_quiet()
+        received = os.read(theirs.fileno(), len(large))  # makes room, and the writer does not run
+        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
+        while len(received) < len(large + b"small"):
+            received += await theirs.recv(len(large))
+        assert received.index(b"small") == len(large)
+        await until_quiet()
+        assert connection._write_now(b"next") == b""  # nothing is before it any longer
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_refused_ping_proves_nothing(fake, zk):
+    await trio.sleep(1)
+    fake.refuse_next(OpCode.PING, client.ThrottledOp.code)
+    await zk._calls.loop._connection.post_ping().settled()
+    assert zk.session.proofs.heard == 0
+
+
+@pytest.mark.parametrize("alone", [set(), {1, 2, 3}], ids=["with a quorum", "read-only"])
+async def test_a_client_logs_in_at_any_server(fake, alone):
+    fake.alone = alone
+    fake.refuse_next(OpCode.SASL, client.AuthFailed.code)
+    with pytest.raises(client.AuthFailed, match="refuses the login"):
+        await fake.connect(read_only=True, auth=[("sasl", "ann:guess")]).__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("read", "body"),
+    [
+        (client.Stat.read, bytes(67)),
+        (client.Znode.read, bytes(3)),
+        (client.Znode.read, b"\0\0\0\2a" + bytes(68)),
+        (client.Znode.read, b"\0\0\0\0a" + bytes(68)),
+        (client.Znode.read, b"\xff\xff\xff\xffa" + bytes(68)),
+    ],
+)
+def test_a_reply_of_the_wrong_length_is_refused(read, body):
+    with pytest.raises(jute.DecodeError):
+        read(body)
+
+
+async def test_a_login_refuses_a_challenge_of_another_mechanism():
+    class KerberosServer:
+        async def ask_first(self, opcode, request):
+            return Reply(1, 0, 0, jute.encode(SaslReply(b"")))
+
+    with pytest.raises(client.AuthFailed, match="takes no passwords"):
+        await log_in(KerberosServer(), b"ann:secret")
+
+
+async def test_requests_that_are_posted_together_leave_at_once_except_an_invalid_one(ends):
+    connection, theirs = ends
+    connection.post_together([write(b"first"), invalid := write("text"), write(b"last")])
+    received = os.read(theirs.fileno(), 1000)
+    assert 0 < received.index(b"first") < received.index(b"last")
+    with pytest.raises(ValueError, match="must be bytes"):
+        invalid.decoded(None, str)
+
+
+async def test_requests_that_were_written_in_part_count_as_sent(ends):
+    connection, _ = ends
+    connection.post_together([first := write(b""), *(write(bytes(900_000)) for _ in range(8))])
+    assert connection._outbox
+    connection.drop("the test says so")
+    assert first.is_lost
+
+
+async def test_a_request_that_counts_as_unsent_is_never_written(ends, nursery):
+    connection, theirs = ends
+    nursery.start_soon(connection._write)
+    await until_quiet()
+    connection.post(write(b"first"))
+    connection.post(second := write(b"second"))  # wakes the writer
+    connection.drop("the test says so")
+    await until_quiet()
+    assert second.is_unsent
+    assert b"second" not in os.read(theirs.fileno(), 1000)

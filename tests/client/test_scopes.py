@@ -1,0 +1,41 @@
+"""The client's context managers warn if they are never entered, and may decorate functions."""
+
+import pytest
+
+from tests.client.recipes.holds import zk
+from tests.client.waiting import contenders
+
+__all__ = ["zk"]
+
+
+async def test_a_lock_that_nobody_enters_is_noticed_where_it_is_written(zk):
+    with pytest.warns(RuntimeWarning, match="nothing is held: write `async with`") as told:
+        zk.lock("/x")
+    assert told[0].filename == __file__
+    lock = zk.lock("/x")
+    async with lock:
+        pass
+    with pytest.raises(RuntimeError, match="entered before"):
+        await lock.__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("name", "ask"), [("transaction", "delete"), ("batch", "get"), ("snapshot", "get")]
+)
+async def test_what_is_collected_and_never_sent_is_noticed(zk, name, ask):
+    getattr(zk, name)()  # of nothing, nothing is missed
+    collected = getattr(zk, name)()
+    getattr(collected, ask)("/a")
+    with pytest.warns(RuntimeWarning, match=f"this {name}") as told:
+        del collected
+    assert told[0].filename == __file__
+
+
+async def test_a_lock_may_decorate_a_function(fake, zk):
+    @zk.lock("/x")
+    async def work(number):
+        assert contenders(fake, "/x")
+        return number
+
+    assert [await work(1), await work(2)] == [1, 2]
+    assert contenders(fake, "/x") == []

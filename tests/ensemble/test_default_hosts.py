@@ -1,0 +1,130 @@
+"""Commands with neither --hosts nor COORD_HOSTS, on a network of their own."""
+
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.ensemble.commands import ENVIRONMENT, run
+from tests.ensemble.processes import PATIENCE_S
+from tests.pages import page
+
+ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
+"""All processes end with the shell."""
+COORD = f"""#!{sys.executable}
+from pathlib import Path
+from coord.cli import main, own_host, servers
+own_host.USUAL_FILE, servers.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
+main.main(prog_name="coord")
+"""
+
+
+@pytest.fixture
+def shell(tmp_path):
+    """Runs a script in a folder with the files of three replicas, and of one that is alone."""
+    if shutil.which("ip") is None or run(*ALONE, "true").returncode:
+        pytest.skip("no network namespace can be made")
+    (tmp_path / "coord").write_text(COORD)
+    (tmp_path / "coord").chmod(0o755)
+    line = '{{id = {0}, peer = "127.0.0.{0}:2888", client = "127.0.0.{0}:2181"}}'.format
+    for own, members in ((2, "234"), (3, "234"), (4, "234"), (5, "5")):
+        text = f'id = {own}\ndata_dir = "data{own}"\nreplicas = [{", ".join(map(line, members))}]\n'
+        (tmp_path / f"{own}.toml").write_text(text)
+    environment = {name: text for name, text in ENVIRONMENT.items() if "COORD_" not in name}
+    environment["PATH"] = f"{tmp_path}:{environment['PATH']}"
+
+    def shell(script):
+        command = [*ALONE, "sh", "-c", f"ip link set lo up\n{script}"]
+        return subprocess.run(
+            command,
+            cwd=tmp_path,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+
+    return shell
+
+
+def test_the_manuals_upgrade_loop_ends(shell):
+    (loop,) = re.findall(r"until coord status .*; done", page("operating/changing"))
+    done = shell(f"for n in 2 3 4; do coord serve --log-level error $n.toml & done\n{loop}")
+    assert done.returncode == 0
+    assert "COORD_HOSTS=127.0.0.2:2181,127.0.0.3:2181,127.0.0.4:2181" in done.stderr
+    assert done.stdout.endswith("writes and reads work: the ensemble tolerates one more failure\n")
+
+
+def test_a_stopped_replica_is_found_by_its_file(shell):
+    assert "127.0.0.2:2181 does not answer" in shell("cp 2.toml usual.toml; coord status").stdout
+
+
+def test_of_several_ensembles_none_is_chosen(shell):
+    ready = "; ".join(
+        f"until coord status --hosts 127.0.0.{n}:2181 | grep -q '^{n} '; do :; done" for n in (2, 5)
+    )
+    done = shell(f"coord serve 2.toml & coord serve 5.toml & {ready}; coord status")
+    assert done.returncode == 1
+    assert "several ensembles run here" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "status"),
+    [("status", 1), ("shell -- ls /", 69), ("lock /a -- true", 69), ("member list", 69)],
+)
+def test_a_command_that_finds_nobody_says_that_neither_is_set(shell, command, status):
+    done = shell(f"coord {command}")
+    assert done.returncode == status
+    assert "neither --hosts nor COORD_HOSTS is set" in done.stderr
+
+
+WRITERS = """
+mkdir files; echo 1 > files/a
+coord lock /l -- true; coord elect /e -- true; coord shell -- create /a
+printf 'set /a 1\\nset /a 2\\n' | coord shell
+coord config apply files /app --yes; coord settings --ttl
+"""
+QUIET = """
+coord shell -- ls /; coord watch --once /a; coord config diff files /app; coord member list
+coord lock --hosts 127.0.0.1:2181 /l -- true; COORD_HOSTS=127.0.0.1:2181 coord shell -- set /a 3
+"""
+PATIENT = "sed -i s/0.2$/60/ coord\n"
+
+
+def test_a_command_that_holds_or_writes_says_that_it_has_guessed_the_servers(shell):
+    serve = "sed s/0.0.5/0.0.1/g 5.toml > 1.toml; coord serve --log-level error 1.toml &"
+    done = shell(f"{PATIENT}{serve}{WRITERS}echo QUIET >&2{QUIET}")
+    said, by_the_others = done.stderr.split("QUIET")
+    assert (said.count("has guessed 127.0.0.1:2181"), by_the_others) == (6, "\n")
+
+
+@pytest.mark.parametrize("options", ["", "--data kept"])
+def test_nothing_is_said_of_a_guess_that_finds_coord_dev(shell, options):
+    script = "unset COORD_HOSTS; coord lock /l -- echo held; coord shell -- create /a"
+    done = shell(f"{PATIENT}coord dev --replicas 1 {options} -- sh -c '{script}'")
+    assert done.stdout == "held\n/a\n"
+    assert "guessed" not in done.stderr
+
+
+ORPHANED = """
+import os, pathlib, time
+if (middle := os.fork()) == 0:
+    if orphan := os.fork():
+        pathlib.Path("orphan").write_text(str(orphan))
+    os._exit(0)
+os.waitpid(middle, 0)
+while os.path.exists("/proc/" + pathlib.Path("orphan").read_text()):
+    time.sleep(0.01)
+print("reaped")
+"""
+
+
+@pytest.mark.parametrize("words", ["lock /l", "watch --once /l", "dev --replicas 1"])
+def test_as_process_1_a_command_leaves_no_zombie(shell, tmp_path, words):
+    (tmp_path / "job.py").write_text(ORPHANED)
+    serve = "coord serve --log-level error 5.toml & export COORD_HOSTS=127.0.0.5:2181"
+    done = shell(f"{PATIENT}{serve}\nexec coord {words} -- {sys.executable} -S job.py")
+    assert (done.returncode, done.stdout) == (0, "reaped\n")

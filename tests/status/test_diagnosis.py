@@ -1,0 +1,162 @@
+"""What `coord status` concludes of an ensemble, and with which exit status."""
+
+import pytest
+
+from coord.status.diagnosis import (
+    DISK_FULL,
+    NOT_SERVING,
+    VOTE_LOST,
+    WELL,
+    diagnose,
+    leader_of,
+    remarks,
+)
+
+DOWN = {"address": "", "fault": "Connection refused"}
+SECOND_DOWN = DOWN | {"address": "c2:2181"}
+
+
+def replica(number, state="follower", counting="1 2 3", **more):
+    return {
+        "address": f"c{number}:2181",
+        "server_state": state,
+        "coord_replica": str(number),
+        "coord_serving": str(int(state != "looking")),
+        "coord_quorums": "majority",
+        "coord_voters": "1 2 3",
+        "coord_counting": counting,
+        "coord_client_2": "c2:2181",
+        **{f"coord_{key}": value for key, value in more.items()},
+    }
+
+
+def older(row):
+    """The same replica of the first release."""
+    unknown = ("coord_counting", "coord_without_vote", "coord_client")
+    return {key: value for key, value in row.items() if not key.startswith(unknown)}
+
+
+LEADER = replica(1, "leader")
+STOPPED = "writes stop: start replica 2 or 3 ("
+
+
+@pytest.mark.parametrize(
+    ("rows", "status", "words"),
+    [
+        (
+            [LEADER, replica(2), replica(3)],
+            WELL,
+            "writes and reads work: the ensemble tolerates one more failure",
+        ),
+        (
+            [replica(1, "leader", "1 3"), SECOND_DOWN, replica(3)],
+            NOT_SERVING,
+            "the next failure may stop them\naway: replica 2. Start it again",
+        ),
+        ([replica(1, "looking", "1"), DOWN, DOWN], NOT_SERVING, STOPPED),
+        # Nobody has noticed yet that replica 2 stands still.
+        ([replica(1, "looking", "1 2"), SECOND_DOWN, DOWN], NOT_SERVING, STOPPED),
+        ([replica(n, "looking") for n in (1, 2, 3)], NOT_SERVING, "An election takes a second"),
+        ([DOWN, DOWN], NOT_SERVING, "no replica answers"),
+        ([replica(1, "looking", quorums="", missing="not founded")], NOT_SERVING, "not founded"),
+        (
+            [replica(1, "leader", "1 2", without_vote="3"), replica(2), replica(3, "observer")],
+            VOTE_LOST,
+            "or not mounted at data_dir. If it stays so: `coord member readmit 3`",
+        ),
+        ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTE_LOST, "disk hangs at replica 3"),
+        ([replica(1, "leader", "1 2")], VOTE_LOST, "not heard: replica 3. Where a"),
+        ([LEADER, replica(2, writes_refused="1"), replica(3)], DISK_FULL, "replica 2: delete"),
+        ([replica(2, writes_refused="1", log_disk_short="1")], DISK_FULL, "log's own volume"),
+        ([LEADER, replica(2, "looking"), replica(3)], NOT_SERVING, "without a leader: replica 2."),
+        ([replica(1, "leader", "1 2", voters="1 2"), replica(3, "observer")], WELL, "reads work"),
+        ([LEADER, replica(8, "looking", ensemble="00")], NOT_SERVING, "no member yet: replica 8. "),
+        ([LEADER, replica(9, "looking", ensemble="1f")], NOT_SERVING, "no member any more: rep"),
+        ([LEADER, DOWN, replica(3)], NOT_SERVING, "no member is known at ; not asked: c2:2181"),
+        ([{"address": "z:2181", "server_state": "leader"}], NOT_SERVING, "no replica of coord"),
+    ],
+)
+def test_it_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
+    verdict = diagnose(rows)
+    assert words in "\n".join(verdict.findings)
+    assert verdict.status_for(2) == verdict.status_for(1, strict=True) == status
+    assert verdict.status_for(1) == (NOT_SERVING if status == NOT_SERVING else 0)
+
+
+SILENT = SECOND_DOWN | {"fault": "no answer within 2 s"}
+UNROUTED = SECOND_DOWN | {"fault": "No route to host"}
+
+
+@pytest.mark.parametrize(
+    ("second", "words"),
+    [
+        (replica(2, "looking", "2"), "cut off: replica 2. "),
+        (replica(2), "cut off: replica 2. "),  # its lease has not ended yet
+        (SILENT, "not heard: replica 2. "),
+        (UNROUTED, "not heard: replica 2. "),
+    ],
+)
+def test_nobody_is_told_to_start_a_replica_that_may_run(second, words):
+    _works, finding = diagnose([replica(1, "leader", "1 3"), second, replica(3)]).findings
+    assert finding.startswith(words)
+    assert "network" in finding
+
+
+def test_at_a_host_that_is_cut_off_the_network_is_named():
+    findings = diagnose(
+        [replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}]
+    ).findings
+    assert any(each.startswith("not heard: replicas 2 and 3. ") for each in findings)
+
+
+@pytest.mark.parametrize("state", ["leader", "looking"])
+@pytest.mark.parametrize(
+    "third",
+    [
+        DOWN | {"address": "c3:2181"},
+        replica(3, "looking", "3", ensemble="1f", client_3="c3:2181"),  # it has missed its removal
+    ],
+)
+def test_a_former_member_is_called_that(state, third):
+    two = {"voters": "1 2", "client_1": "c1:2181", "commit_index": "9"}
+    rows = [replica(1, state, "1 2", **two), replica(2, "looking", "1 2", **two), third]
+    (finding,) = [each for each in diagnose(rows).findings if "former member" in each]
+    assert "c3:2181" in finding or "replica 3" in finding
+
+
+@pytest.mark.parametrize("upgraded", [(), (1,), (2, 3)])
+def test_while_replicas_are_upgraded_nothing_seems_wrong(upgraded):
+    rows = [LEADER, replica(2), replica(3)]
+    mixed = [row if int(row["coord_replica"]) in upgraded else older(row) for row in rows]
+    assert diagnose(mixed) == diagnose(rows)
+    assert diagnose([*map(older, rows[:2]), DOWN]).findings[1] == "away: replica 3. Start it again"
+    assert diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTE_LOST
+
+
+@pytest.mark.parametrize("told", ["c2:2181", ""])
+def test_a_stopped_member_under_another_name_is_not_taken_for_a_former_one(told):
+    """As by its IP address; a zoo.cfg need not tell client addresses at all."""
+    places = {"client_1": "c1:2181", "client_2": told, "client_3": "c3:2181"}
+    rows = [replica(1, "leader", "1 3", **places), replica(3, **places)]
+    said = "\n".join(diagnose([*rows, DOWN | {"address": "10.0.0.2:2181"}]).findings)
+    assert "may be one of theirs" in said
+    assert "Take a former" not in said
+
+
+def test_a_replica_that_is_not_compiled_is_remarked_on():
+    row = replica(1, not_compiled="no gcc", warning_1="a warning")
+    slower = "c1:2181 is slower than it could be, for it is not compiled: no gcc"
+    assert list(remarks(row, [row])) == [slower, "c1:2181: a warning"]
+
+
+def test_the_leader_is_that_of_the_newest_epoch_in_which_a_replica_serves():
+    rows = [replica(1, epoch="9", leader="3"), replica(2, epoch="10", leader="2")]
+    looking = replica(3, "looking", epoch="11", leader="1")
+    assert (leader_of([*rows, looking]), leader_of([looking, DOWN])) == (2, 0)
+
+
+def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
+    rows = [LEADER, replica(2, files_gone="1"), replica(3)]
+    assert diagnose(rows).exit_status == VOTE_LOST
+    assert diagnose(rows).findings[-1].startswith("files are gone at replica 2: stop no replica")
+    assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL
