@@ -128,6 +128,15 @@ class DataFolder:
             self._lock = -1
 
 
+def check_folder(path: Path, replica_id: int) -> None:
+    """Raise DataFolderError if the folder is not this replica's. It locks and writes nothing."""
+    refuse_other_hosts()
+    with _usable(path), suppress(FileNotFoundError):  # a start creates a missing folder
+        _refuse_foreign(path, replica_id)
+        if identity := _read_identity(path, replica_id):
+            _refuse_other(path, replica_id, *identity)
+
+
 def replica_of(path: Path) -> int:
     """Return the id of the replica that owns a data folder; raises DataFolderError."""
     identity = _read_identity(path, None)
@@ -269,6 +278,11 @@ def _claim(path: Path, replica_id: int) -> int:
     if identity is None:
         _write_identity(path, _FIRST_FORMAT, replica_id)
     layout, owner = identity or (_FIRST_FORMAT, replica_id)
+    _refuse_other(path, replica_id, layout, owner)
+    return layout
+
+
+def _refuse_other(path: Path, replica_id: int, layout: int, owner: int) -> None:
     if layout > FORMAT:
         raise DataFolderError(
             f"The data folder {path} has format {layout}, written by a newer coord;"
@@ -278,7 +292,6 @@ def _claim(path: Path, replica_id: int) -> int:
         raise DataFolderError(
             f"The data folder {path} belongs to replica {owner}, not to replica {replica_id}."
         )
-    return layout
 
 
 Disks = frozenset[tuple[int, int]]

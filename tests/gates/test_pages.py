@@ -59,7 +59,7 @@ def test_a_configuration_of_the_pages_loads(tmp_path):
         for block in blocks(text, "toml"):
             tomllib.loads(block)
     path = tmp_path / "replica.toml"
-    path.write_text(blocks(page("operating/install"), "toml")[0])
+    path.write_text(blocks(page("reference/configuration"), "toml")[0])
     assert load(path).id == 1
 
 
