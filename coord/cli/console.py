@@ -3,9 +3,10 @@
 Rich is imported only to draw something, so that `coord lock` starts quickly.
 """
 
+import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -21,6 +22,8 @@ UNAVAILABLE: Final = 69
 NOT_YET: Final = 75
 """EX_TEMPFAIL: a retry may succeed, as when another client holds the lock."""
 INTERRUPTED: Final = 130
+PIPE_CLOSED: Final = 141
+"""As after SIGPIPE."""
 TABLE_WIDTH: Final = 110
 """The columns that tables need. A narrower terminal wraps them and cuts nothing."""
 Advance = Callable[[int, int], None]
@@ -46,6 +49,21 @@ def give_up(sentence: str, status: int) -> NoReturn:
     """Exit with one line on standard error."""
     warn(sentence)
     sys.exit(status)
+
+
+def first_error(group: BaseExceptionGroup[Exception]) -> Exception:
+    """Return the first error of a group, however deeply it is nested."""
+    error = group.exceptions[0]
+    return first_error(error) if isinstance(error, BaseExceptionGroup) else error
+
+
+def end_after_failed_output(error: OSError) -> NoReturn:
+    """Exit because standard output cannot be written; silently if its reader has left."""
+    with suppress(OSError):  # or Python's last flush would fail too, and say so
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    if isinstance(error, BrokenPipeError):
+        sys.exit(PIPE_CLOSED)
+    give_up(f"cannot write to standard output: {error.strerror}", REFUSED)
 
 
 @contextmanager

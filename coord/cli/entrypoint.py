@@ -52,7 +52,11 @@ def entrypoint(health: str | None, words: tuple[str, ...]) -> None:
     assert isinstance(root.command, click.Group)
     if not words or Path(words[0]).name == "zkServer.sh":
         _zk_server(*words[1:] if words else ("start-foreground",))
-    if words[0].startswith("-") or words[0] in root.command.list_commands(root):
+    commands = {*root.command.list_commands(root)} - {
+        "ls",
+        "rm",
+    }  # those stay the system's programs
+    if words[0].startswith("-") or words[0] in commands:
         _become(ZOOKEEPERS_USER if _replaces_zookeeper() else OWN_USER)
         _run_coord(*words)
     try:

@@ -6,6 +6,7 @@ command before then. The exit status is the command's own, unless the hold was r
 
 import os
 import signal
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Literal
 
 import attrs
@@ -17,11 +18,12 @@ from coord.cli.guarding import GuardianProcess, start_guardian
 from coord.cli.running import Child, Running
 from coord.cli.servers import say_if_guessed
 from coord.cli.start_failures import start_failure
-from coord.client import Client, ClientConfig, Held, LayoutName, LockLost
+from coord.client import Client, ClientConfig, Held, LayoutName, LockLost, ZooKeeperError
 from coord.frozen import define
 
 if TYPE_CHECKING:
     from coord.cli.farewell import Farewell
+    from coord.cli.holders import Party
 
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
@@ -35,6 +37,10 @@ SAME_STOP_S: Final = 0.1
 KILL_S: Final = 5.0
 """A process that outlives SIGKILL this long is reported and left."""
 LEFT_POLL_S: Final = 0.01
+QUIET_WAIT_S: Final = 0.5
+"""A command that has waited this long names the holder."""
+HOLDER_WITHIN_S: Final = 1.0
+"""A refused command allows the servers this long to name the holder."""
 _AFTER_A_SIGNAL: Final = range(129, 160)
 """The exit statuses of a command that a signal has ended, also as a shell passes them on."""
 
@@ -72,21 +78,58 @@ class Holding(Running):
         take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
         limit_s = self.timeout if self.wait else 0
         await say_if_guessed()
+        waiting = trio.CancelScope()
+        if limit_s != 0:
+            zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
         try:
             with start_guardian(timeout_s * GRACE_SHARE) as guard:
                 self._own.add(guard.pid)
                 guard.entrust(_farewell(zk))
                 hold = take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
                 async with hold as held:
+                    waiting.cancel()
                     guard.entrust(_farewell(zk))  # the first session may have expired
                     await self._run(held, guard, zk.session.timeout)
         except trio.WouldBlock:
-            self._give_up(f"{self.path} is held by another client", NOT_YET)
+            waiting.cancel()
+            self._give_up(f"{await self._holder(zk)}, so {self.command[0]} was not run", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
+        finally:
+            waiting.cancel()
         self._own.clear()
         if self._ended is not None:
             self._give_up(f"{self.path} was lost: {self._ended}", UNAVAILABLE)
+
+    async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
+        with waiting:
+            await trio.sleep(QUIET_WAIT_S)
+            if holder := await self._other_holder(zk):
+                with suppress(OSError):  # a closed standard error is no reason to leave the queue
+                    warn(f"waiting: {self._held_by(holder)}")
+
+    async def _holder(self, zk: Client) -> str:
+        """Say why the hold was not granted."""
+        if not zk.standing.is_connected:
+            return f"no server answered while this command waited for {self.path}"
+        with trio.move_on_after(HOLDER_WITHIN_S):
+            if holder := await self._other_holder(zk):
+                return self._held_by(holder)
+        return f"{self.path} is held by another client"
+
+    def _held_by(self, holder: object) -> str:
+        return (
+            f"{self.path} is {'held' if self.what == 'lock' else 'led'} by another client, {holder}"
+        )
+
+    async def _other_holder(self, zk: Client) -> "Party | None":
+        from coord.cli.holders import Survey  # a free lock needs none of it
+
+        with suppress(ZooKeeperError):
+            holder = await Survey(zk).first_holder(self.path)
+            if not (holder and holder.znode and holder.znode.stat.ephemeral_owner == zk.session.id):
+                return holder
+        return None
 
     def _variables(self, held: Held) -> dict[str, str]:
         prefix = "COORD_LOCK" if self.what == "lock" else "COORD_TERM"

@@ -51,7 +51,7 @@ _options = combined(
         help="Name the znodes as this library does, to share PATH with programs that use it.",
     ),
     click.argument("path"),
-    command_argument(required=True),
+    command_argument(required=True, metavar="-- COMMAND..."),
 )
 
 

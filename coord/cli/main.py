@@ -14,30 +14,66 @@ from coord import unix
 from coord.cli.hangups import Hangups
 from coord.lazy import lasting_imports
 
-COMMANDS = {
-    "backup": ("backup", "Take a backup, or check one."),
-    "config": ("config", "Keep znodes as files in a folder: diff, apply, fetch."),
-    "dev": ("dev", "Run a local ensemble for development."),
-    "elect": ("lock", "Run a command while being the elected leader."),
-    "entrypoint": ("entrypoint", "Start a container, also in the place of ZooKeeper's image."),
-    "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
-    "history": ("history", "Show the past versions of a znode, or revert to one."),
-    "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
-    "init": ("init", "Write the files of a production ensemble."),
-    "leader": ("ensemble", "Hand the leadership to another replica."),
-    "lock": ("lock", "Run a command while holding a lock."),
-    "member": ("member", "List or change the ensemble's members."),
-    "migrate": ("migrate", "Move from a running ZooKeeper to an empty ensemble."),
-    "quorum": ("quorum", "Check, compare and change quorum systems."),
-    "rescue": ("rescue", "Found a new ensemble from a surviving replica's data."),
-    "restore": ("restore", "Found a new ensemble from a backup."),
-    "serve": ("serve", "Run one replica."),
-    "settings": ("ensemble", "Show or change the settings that all replicas share."),
-    "shell": ("shell.command", "Run commands on znodes, as zkCli.sh does."),
-    "status": ("status", "Show every replica, and say what is wrong."),
-    "watch": ("watch", "Print a znode's data after each change."),
+GROUPS = {
+    "Daily use": {
+        "lock": ("lock", "Run a command while holding a lock."),
+        "elect": ("lock", "Run a command while being the elected leader."),
+        "locks": ("locks", "Show who holds and who waits for locks and elections."),
+        "put": ("values", "Store a value at a path."),
+        "get": ("values", "Print the value at a path."),
+        "watch": ("watch", "Print a value, or run a command, after each change."),
+        "ls": ("values", "List the children of a path."),
+        "rm": ("values", "Delete a path."),
+        "dev": ("dev", "Run local servers for development."),
+    },
+    "Configuration and data": {
+        "config": ("config", "Keep znodes as files in a folder: diff, apply, fetch."),
+        "history": ("history", "Show the past versions of a znode, or revert to one."),
+        "shell": ("shell.command", "Run commands on znodes, as zkCli.sh does."),
+    },
+    "Running servers": {
+        "init": ("init", "Write the files of a production ensemble."),
+        "serve": ("serve", "Run one replica."),
+        "status": ("status", "Show every replica, and say what is wrong."),
+        "member": ("member", "List or change the ensemble's members."),
+        "leader": ("ensemble", "Make another replica the ensemble's leader."),
+        "settings": ("ensemble", "Show or change the settings that all replicas share."),
+        "quorum": ("quorum", "Check, compare and change quorum systems."),
+        "entrypoint": ("entrypoint", "Start a container, also in place of ZooKeeper's image."),
+    },
+    "Backups and recovery": {
+        "backup": ("backup", "Take a backup, or check one."),
+        "restore": ("restore", "Create a new ensemble from a backup."),
+        "rescue": ("rescue", "Create a new ensemble from a surviving replica's data."),
+    },
+    "Moving from and to ZooKeeper": {
+        "migrate": ("migrate", "Move from a running ZooKeeper to an empty ensemble."),
+        "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
+        "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
+    },
 }
 """Each command's module, and its line in `--help`, which must not import the module."""
+COMMANDS = {name: entry for group in GROUPS.values() for name, entry in group.items()}
+GUESSES = {
+    "put PATH VALUE": "set create write add publish update store",
+    "get PATH": "read cat show stat fetch",
+    "ls PATH": "list dir tree keys children",
+    "rm PATH": "delete del remove rmr rmdir deleteall",
+    "put, get, ls or rm": "kv key znode",
+    "lock PATH -- COMMAND": "acquire mutex flock exec",
+    "elect PATH -- COMMAND": "lead election campaign",
+    "locks": "holders who leaders observe lease leases semaphore unlock release",
+    "watch PATH": "follow tail subscribe",
+    "dev, or in production coord serve FILE": "start run up server agent",
+    "status": "health info endpoint ping",
+    "member list": "members cluster peers nodes",
+    "backup FILE": "snapshot save dump",
+    "shell": "cli zkcli repl connect",
+    "dev": "console ui",
+    "--version": "version",
+    "--help": "help",
+}
+"""What to type -> the words that people try instead, often from other tools."""
 SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 """These and `backup --follow` may run as services, where SIGHUP can mean a rotated log."""
 NEED_UNIX = frozenset(
@@ -89,8 +125,10 @@ class Commands(click.Group):
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands in `--help`."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, line) for name, (_module, line) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))
+        for title, group in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), line) for name, (_, line) in group.items()])
 
     def shell_complete(self, context: click.Context, incomplete: str) -> list[CompletionItem]:
         """Return the commands and options with this prefix."""
@@ -106,7 +144,16 @@ class Commands(click.Group):
             if args[0] in SERVICES or "--follow" in args or args[:2] == ["backup", "follow"]:
                 context.obj = context.with_resource(Hangups())
             unix.pthread_sigmask(unix.SIG_UNBLOCK, {unix.SIGHUP})  # blocked by `coord.__main__`
+        if not context.resilient_parsing:
+            _refuse_guess(context, args)
         return super().resolve_command(context, args)
+
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        """Say where --hosts and --json belong, which other tools take before the command."""
+        name = args[0].partition("=")[0] if args else ""
+        if name in ("--hosts", "--json") and not context.resilient_parsing:
+            context.fail(f"{name} belongs after the command, as in: coord get {name} ...")
+        return super().parse_args(context, args)
 
     def invoke(self, context: click.Context) -> object:
         """Run the command."""
@@ -114,6 +161,28 @@ class Commands(click.Group):
         if os.getpid() == 1:
             signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
         return super().invoke(context)
+
+
+def _refuse_guess(context: click.Context, args: list[str]) -> None:
+    """Raise a usage error that names the right command, if the user has guessed another."""
+    name, following = args[0], args[1] if len(args) > 1 else ""
+    if name == "leader" and following.startswith("/"):
+        context.fail(
+            f"`coord leader` is about replicas. To see who leads the election {following}, run:"
+            f" coord locks {following}. To stand in it, run: coord elect {following} -- COMMAND"
+        )
+    if name in COMMANDS or name.startswith("-"):
+        return
+    from difflib import get_close_matches
+
+    ways = {word: way for way, words in GUESSES.items() for word in words.split()}
+    ways |= {each: each for each in COMMANDS}
+    word = following if name == "kv" and following in ways else name.lower()
+    swapped = [each for each in ways if sorted(each) == sorted(word) and each in COMMANDS]
+    near = [word] if word in ways else swapped or get_close_matches(word, COMMANDS, 1, 0.7)
+    near = near or get_close_matches(word, ways, 1, 0.65)
+    advice = f" Did you mean: coord {ways[near[0]]}" if near else ""
+    context.fail(f"No such command {name!r}.{advice}")
 
 
 def _print_version(context: click.Context, _option: click.Parameter, is_asked: object) -> None:
@@ -134,4 +203,7 @@ def _print_version(context: click.Context, _option: click.Parameter, is_asked: o
     help="Show the version and the commit, and whether coord is compiled.",
 )
 def main() -> None:
-    """A ZooKeeper-compatible coordination service with flexible quorums."""
+    """Locks, leader election and configuration for your programs. Compatible with ZooKeeper.
+
+    To try it, run `coord dev`. `coord COMMAND --help` explains a command.
+    """

@@ -56,6 +56,26 @@ def parsed(parse: Callable[[Any], Any], default: object = None) -> Callable[...,
     return callback
 
 
+def path_argument(*, is_written: bool = False, default: str | None = None) -> Decorator:
+    """Add the argument PATH. Its first slash is optional, as in etcd and Consul.
+
+    is_written: refuse a slash at the end, which `/app/$NAME` has if the variable is not set.
+    """
+
+    def path(text: str) -> str:
+        if not text:
+            raise ValueError("the path is empty: write one such as /config/rate")
+        full = f"/{text.removeprefix('/')}"
+        if full.endswith("/") and (plain := full.rstrip("/")):
+            if is_written:
+                raise ValueError(f"{text!r} ends with a slash: write {plain!r}, or add a name")
+            return plain
+        return full
+
+    settings: dict[str, Any] = {} if default is None else {"default": default}
+    return click.argument("path", callback=parsed(path), **settings)
+
+
 def quorum_text(_context: click.Context, _option: click.Parameter, text: str) -> str:
     """An option's callback: warn if a quorum system's text gives a size that has no effect."""
     from coord.quorums.text import ignored_size  # most commands need no quorums

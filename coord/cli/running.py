@@ -16,10 +16,11 @@ import click
 import trio
 
 from coord import unix
-from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, explained, warn, with_reasons
+from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, end_after_failed_output, explained, warn
 from coord.cli.guardian import BLOCKED
 from coord.cli.hangups import Hangups
-from coord.cli.servers import client_config, connected, shown
+from coord.cli.refusals import refusal_text
+from coord.cli.servers import client_config, connected, no_answer
 from coord.cli.start_failures import refuse_missing
 from coord.client import Client, ClientConfig, ZooKeeperError
 from coord.client.config import for_any_client
@@ -59,8 +60,11 @@ class Running(abc.ABC):
             self._hangups = context.obj
         if self._hangups and self.command:
             self._hangups.keep_nohup()
-        with explained({}):
-            sys.exit(trio.run(self.run))
+        try:
+            with explained({}):
+                sys.exit(trio.run(self.run))
+        except* BrokenPipeError:  # as in `coord watch PATH | head -1`
+            end_after_failed_output(BrokenPipeError())
 
     async def run(self) -> int:
         """Return the exit status."""
@@ -71,10 +75,9 @@ class Running(abc.ABC):
                 async with connected(self._settings()) as zk:
                     await self._work(zk)
             except trio.TooSlowError:
-                self._give_up(f"no server of {shown(self.hosts)} answers", UNAVAILABLE)
+                self._give_up(no_answer(self.hosts), UNAVAILABLE)
             except ZooKeeperError as error:
-                path = self.path if self.path.isprintable() else repr(self.path)
-                self._give_up(with_reasons(f"{type(error).__name__}: {path}", error), REFUSED)
+                self._give_up(refusal_text(error, self.path), REFUSED)
             except ValueError as error:
                 self._give_up(str(error), WRONG)
             nursery.cancel_scope.cancel()

@@ -148,6 +148,14 @@ def shown(hosts: str) -> str:
     return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
 
 
+def no_answer(hosts: str) -> str:
+    """Return the message for servers that did not open a session in time."""
+    advice = "Check the addresses, and that the servers run: `coord status` asks each"
+    if is_guessed(hosts):
+        advice = "Name your servers, or start local ones with `coord dev`"
+    return f"no server of {shown(hosts)} answers. {advice}"
+
+
 def client_config(hosts: str) -> "ClientConfig":
     """Return the client's settings from `hosts`, which may be a URL, and from the environment.
 

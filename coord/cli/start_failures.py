@@ -55,6 +55,8 @@ def _first_line(file: str) -> bytes:
 
 def _cause(name: str, error: OSError) -> str | None:
     if (file := _file_of(name)) is None:
+        if " " in name and shutil.which(name.split(" ")[0]):
+            return "no program has this name. To run a shell line, write: sh -c 'LINE'"
         return f"it is not on PATH; write ./{name}" if os.path.isfile(name) else None
     if os.path.isdir(file):
         return "it is a directory"

@@ -9,7 +9,7 @@ from typing import IO, Any, Final
 import click
 
 from coord.cli.console import REFUSED, warn
-from coord.cli.options import command_argument, flag, json_option, option, parsed
+from coord.cli.options import command_argument, flag, json_option, option, parsed, path_argument
 from coord.cli.running import Child, Running
 from coord.cli.servers import hosts_option
 from coord.cli.start_failures import start_failure
@@ -39,8 +39,8 @@ def _zxid(text: str) -> int:
 @option("--since", metavar="ZXID", callback=parsed(_zxid), help="Show every change after ZXID.")
 @flag("--once", help="Exit after the first state or write.")
 @flag("--fail", help="Exit when COMMAND fails.")
-@click.argument("path")
-@command_argument()
+@path_argument()
+@command_argument(metavar="[-- COMMAND...]")
 def watch(hosts: str, path: str, command: tuple[str, ...], **flags: Any) -> None:
     """Print the data of the znode PATH now and after each change, or run COMMAND each time.
 

@@ -18,8 +18,14 @@ def for_terminal(data: bytes) -> bytes:
 
 def print_line(data: bytes) -> None:
     """Write bytes and a newline to standard output."""
+    print_bytes(data + b"\n")
+
+
+def print_bytes(data: bytes) -> None:
+    """Write exactly these bytes to standard output."""
     sys.stdout.flush()
-    sys.stdout.buffer.write(data + b"\n")
+    while data:  # with PYTHONUNBUFFERED a write may take only a part
+        data = data[sys.stdout.buffer.write(data) or 0 :]
     sys.stdout.buffer.flush()
 
 

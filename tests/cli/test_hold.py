@@ -171,3 +171,25 @@ def test_without_the_option_the_environment_sets_the_session_timeout(monkeypatch
 def test_the_servers_do_not_release_the_lock_before_the_guardian_has_ended_the_command(monkeypatch):
     monkeypatch.setenv("COORD_RELEASE_ON_CRASH", "true")
     assert not holding()._settings().release_on_crash
+
+
+@pytest.mark.parametrize(
+    ("take", "what", "verb"),
+    [
+        (lambda zk: zk.lock("/a", b"host-7"), "lock", "held"),
+        (lambda zk: zk.lock("/a", b"host-7", layout="kazoo"), "lock", "held"),
+        (lambda zk: zk.lead("/a", b"host-7"), "lead", "led"),
+    ],
+)
+async def test_a_waiting_and_a_refused_command_name_the_holder(stage, capsys, take, what, verb):
+    async with take(stage.zk) as held:
+        assert await status_of(holding(what=what, timeout=3)) == 75
+    waiting, refused = capsys.readouterr().err.splitlines()
+    holder = f"/a is {verb} by another client, host-7 (token {held.token}, joined "
+    assert waiting.startswith(f"coord: waiting: {holder}")
+    assert refused.startswith(f"coord: {holder}")
+
+
+async def test_a_free_lock_is_taken_silently(stage, capsys):
+    stage.children.append(ScriptedChild(5))
+    assert (await status_of(holding()), capsys.readouterr().err) == (0, "")

@@ -2,9 +2,10 @@
 
 from contextlib import nullcontext
 
+import pytest
 from click.testing import CliRunner
 
-from coord.cli.main import COMMANDS, main
+from coord.cli.main import COMMANDS, GUESSES, main
 from coord.cli.shell.command import shell
 
 
@@ -22,3 +23,35 @@ def test_the_shell_takes_only_the_options_before_its_command(monkeypatch, tmp_pa
     for words in (["--json", "--history", str(file)], ["set", "--json", "/a", "1"]):
         CliRunner().invoke(shell, ["--hosts", "a:1", *words], catch_exceptions=False)
     assert runs == [("a:1", file, (), True), ("a:1", None, ("set", "--json", "/a", "1"), False)]
+
+
+def test_help_shows_each_command_whole_and_the_daily_ones_first():
+    lines = CliRunner().invoke(main, "--help", terminal_width=78).stdout.splitlines()
+    rows = [line.split(maxsplit=1) for line in lines if line[2:].split(" ")[0] in COMMANDS]
+    assert rows == [[name, line] for name, (_module, line) in COMMANDS.items()]
+    assert lines[lines.index("Daily use:") + 1].split()[0] == "lock"
+
+
+@pytest.mark.parametrize(
+    ("typed", "advice"),
+    [
+        ("set /a 1", "coord put PATH VALUE"),
+        ("del /a", "coord rm PATH"),
+        ("delte /a", "coord rm PATH"),
+        ("list", "coord ls PATH"),
+        ("kv delete a", "coord rm PATH"),
+        ("start", "coord dev"),
+        ("lokc", "coord lock\n"),
+        ("STATUS", "coord status"),
+        ("leader /web", "coord locks /web"),
+        ("--hosts a:1 get /a", "--hosts belongs after the command"),
+        ("xyzzy", "No such command 'xyzzy'.\n"),
+    ],
+)
+def test_an_unknown_command_suggests_the_right_one(typed, advice):
+    done = CliRunner().invoke(main, typed)
+    assert (done.exit_code, advice in done.output) == (2, True), done.output
+
+
+def test_no_guess_is_a_command():
+    assert {word for words in GUESSES.values() for word in words.split()} & {*COMMANDS} == set()

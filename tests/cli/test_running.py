@@ -9,6 +9,7 @@ import trio
 import trio.testing
 
 from coord.cli.running import taken_signals
+from coord.cli.servers import no_answer
 from coord.cli.watch import Watching
 from coord.client import NoAuth
 from tests.cli.scripted import ScriptedChild, holding, stage, status_of, watching
@@ -41,9 +42,14 @@ async def test_a_signal_lets_the_command_finish(stage, make, number, is_forwarde
 @pytest.mark.parametrize(
     ("error", "status", "line"),
     [
-        (NoAuth(), 1, r"NoAuth: '/\x1b'"),
+        (
+            NoAuth(),
+            1,
+            r"NoAuth: /\x1b: an ACL does not allow this."
+            " To log in, set COORD_AUTH=digest:USER:PASSWORD",
+        ),
         (ValueError("odd path"), 2, "odd path"),
-        (trio.TooSlowError(), 69, "no server of zk://a:1 answers"),
+        (trio.TooSlowError(), 69, no_answer("zk://a:1")),
     ],
 )
 async def test_an_error_is_one_harmless_line(stage, monkeypatch, capsys, error, status, line):

@@ -141,10 +141,7 @@ async def ls(shell: Shell, given: Arguments) -> None:
     """List the children, with -R all descendants; -s adds the Stat, -w awaits a change."""
     path, zk, output = given.path, await shell.zk(), shell.output
     if "R" in given.flags:
-        if output.as_json:  # one list at the end; text is printed as it arrives
-            output.show(await walks.all_paths(zk, path, output.bar), [])
-        else:
-            await walks.walk(zk, path, output.bar, lambda paths: output.show(None, paths))
+        await walks.show_paths(zk, path, output)
         return
     if "w" in given.flags:
         names = _existing(await shell.watches.read_children(zk, path), path)

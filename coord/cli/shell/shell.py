@@ -5,8 +5,14 @@ from typing import Final
 
 import trio
 
-from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, with_reasons
-from coord.cli.servers import CONNECTED_WITHIN_S, client_config, is_guessed, say_if_guessed, shown
+from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, first_error, with_reasons
+from coord.cli.servers import (
+    CONNECTED_WITHIN_S,
+    client_config,
+    is_guessed,
+    no_answer,
+    say_if_guessed,
+)
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
@@ -154,9 +160,9 @@ class Shell:
             if self.has_quit:
                 self.status = before
         except* UsageError as group:
-            self.refuse(str(_first(group)))
+            self.refuse(str(first_error(group)))
         except* ZooKeeperError as group:
-            error = _first(group)
+            error = first_error(group)
             kind = type(error).__name__
             sentence = f"{name}: {kind}: {' '.join(words[1:])}"
             self._fail(REFUSED, kind, with_reasons(sentence, error))
@@ -165,9 +171,9 @@ class Shell:
             self._fail(REFUSED, "NotConnected", sentence)
         except* trio.TooSlowError:
             hosts = self.connection.hosts
-            self._fail(UNAVAILABLE, "ConnectionLoss", f"no server of {shown(hosts)} answers")
+            self._fail(UNAVAILABLE, "ConnectionLoss", no_answer(hosts))
         except* (ValueError, OSError) as group:
-            self._fail(WRONG, "ValueError", str(_first(group)))
+            self._fail(WRONG, "ValueError", str(first_error(group)))
 
     def _tell_state(self, state: State) -> None:
         if self.output.aside is not None and state is not State.CLOSED:
@@ -176,8 +182,3 @@ class Shell:
     def _fail(self, status: int, name: str, sentence: str) -> None:
         self.status = status
         self.output.fault(name, sentence)
-
-
-def _first(group: BaseExceptionGroup[Exception]) -> Exception:
-    error = group.exceptions[0]
-    return _first(error) if isinstance(error, BaseExceptionGroup) else error

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord.cli.shell.output import ProgressBar
+from coord.cli.shell.output import Output, ProgressBar
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client.parallel import for_each
 
@@ -81,6 +81,14 @@ async def all_paths(zk: Client, root: str, bar: ProgressBar) -> list[str]:
     paths: list[str] = []
     await walk(zk, root, bar, paths.extend)
     return paths
+
+
+async def show_paths(zk: Client, root: str, output: Output) -> None:
+    """Print a subtree's paths: text as it arrives, JSON as one list at the end."""
+    if output.as_json:
+        output.show(await all_paths(zk, root, output.bar), [])
+    else:
+        await walk(zk, root, output.bar, lambda paths: output.show(None, paths))
 
 
 async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> None:

@@ -7,6 +7,7 @@ import trio
 import trio.testing
 
 from coord.cli.running import UNAVAILABLE
+from coord.cli.servers import no_answer
 from coord.cli.shell import running
 from coord.cli.shell.running import _run, run_script
 from coord.cli.watch import Watching
@@ -45,7 +46,7 @@ async def test_where_no_server_answers_a_command_ends_in_time(shell, fake, capfd
     await shell.connection.close()
     fake.down = {-1}
     await shell.connection.open(f"zk://{HOSTS}?auth=digest:ann:secret")
-    assert await outcome(shell, capfd, "ls /") == [f"coord: no server of zk://{HOSTS} answers"]
+    assert await outcome(shell, capfd, "ls /") == [f"coord: {no_answer(f'zk://{HOSTS}')}"]
     assert shell.status == 69
 
 

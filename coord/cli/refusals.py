@@ -1,0 +1,29 @@
+"""Turns an error of the servers into a line that says what happened and what to do."""
+
+from typing import Final
+
+from coord.cli.console import with_reasons
+from coord.client import ZooKeeperError
+from coord.difference import visible
+
+_MEANINGS: Final = {
+    "NoNode": "the znode does not exist",
+    "NoAuth": "an ACL does not allow this. To log in, set COORD_AUTH=digest:USER:PASSWORD",
+    "NotEmpty": "the znode has children. To delete them too, add --recursive",
+    "BadVersion": "the znode has another version than expected, so nothing was changed",
+    "NoChildrenForEphemerals": "a znode above it is ephemeral, and so cannot have children",
+    "QuotaExceeded": "a quota or a server's disk is full. Delete znodes, or see `coord status`",
+    "NotReadOnly": "the server has no quorum, and only serves reads. See `coord status`",
+    "OutcomeUnknown": "the reply was lost. Read the znode to see whether it was changed",
+    "Unimplemented": "the servers do not support this request, or have it switched off",
+    "BadArguments": "the servers do not allow this request for that path",
+}
+
+
+def refusal_text(error: ZooKeeperError, path: str) -> str:
+    """Return the error's name, the path that it is about, and its meaning."""
+    name = type(error).__name__
+    if error.args and str(error.args[0]).startswith("/"):  # perhaps a znode below `path`
+        path = str(error.args[0])
+    meaning = None if name == "BadArguments" and error.reason else _MEANINGS.get(name)
+    return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))
