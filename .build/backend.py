@@ -1,14 +1,12 @@
-"""Builds coord with setuptools, and compiles its hot modules with mypyc.
+"""Builds coord with setuptools' public hooks, and compiles its hot modules with mypyc.
 
-The compiled modules come from the same source. Where there is no C compiler, or it fails, or mypyc
-refuses, the build goes on without any of them: everything works then, only slower. COORD_PURE=1
-asks for that. It takes seconds then, for mypyc is not even fetched.
-
-pyproject.toml names the modules under [tool.coord]. What they were compiled from is recorded beside
-the package, so that a process can tell when the sources have changed since. So is the commit,
-and why compiling failed: pip hides the warnings of a build that succeeds.
-
-Outside the package only coord.pth and _coord_alias.py are installed, for `import client`.
+1. Each build works on a temporary copy. Only an editable installation writes into the checkout.
+2. All modules under [tool.coord] in pyproject.toml are compiled, or none. If there is no C
+   compiler, or it or mypyc fails, the build goes on without them: everything works, only slower.
+   COORD_PURE=1 asks for that, and takes seconds.
+3. The package records its commit, the digests of the compiled sources, and why compiling failed:
+   pip hides the warnings of a build that succeeds. coord/cli/version.py reads these records.
+4. Outside the package a wheel has only coord.pth and _coord_alias.py, for `import client`.
 """
 
 import json
@@ -16,131 +14,155 @@ import os
 import shlex
 import shutil
 import subprocess
-import sys
 import sysconfig
 import textwrap
 import tomllib
 import warnings
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager, suppress
 from hashlib import blake2b
 from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
+from zipfile import ZipFile
 
-from setuptools import Extension, find_packages, setup
-from setuptools.build_meta import _BuildMetaBackend
-from setuptools.command.build_ext import build_ext
-from setuptools.command.build_py import build_py
-from setuptools.command.sdist import sdist
+from setuptools import build_meta
 from stub import link
 
-# What builds files; the other commands only ask for the metadata.
-BUILDING = {"bdist_wheel", "editable_wheel"}
-# What compiling needs: mypyc, and the packages whose types the compiled modules use.
+# ruff: noqa: ARG001 - PEP 517 and PEP 660 name the parameters of the hooks
+
+Settings = dict[str, Any] | None
+
 COMPILING = ["mypy>=2.4,<2.5", "attrs>=24.2", "lmdb>=1.5.1", "trio>=0.29"]
-ALIAS = Path(".build/_coord_alias.py")
-RECORD = Path("coord/compiled.json")  # read by coord/cli/version.py
-COMMIT = Path("coord/commit.txt")  # read by coord/cli/version.py and coord/tasks/monitoring.py
-REASON = Path("coord/not_compiled.txt")  # read by both, too
-# What Python's own flags ask for takes longer on the generated code than to compile it.
-NO_WARNINGS = ["-Wno-all", "-Wno-sign-compare"]
-# Else each call of one compiled function by another takes a detour: something else might stand in.
-DIRECT_CALLS = ["-fvisibility=hidden"]
+"""mypyc, and the packages whose types the compiled modules use."""
+COMMIT = Path("coord/commit.txt")
+DIGESTS = Path("coord/compiled.json")
+REASON = Path("coord/not_compiled.txt")
+NO_SOURCES = (".*", "__pycache__", "*.so", "*.pyd", "coord/client", str(DIGESTS), str(REASON))
+
+# Each maps a path in the copy to a path in the checkout.
+ARCHIVE = {name: name for name in (".build", "README.md", "client", "coord", "docs")}
+OUTSIDE = {"setup.py": ".build/setup_script.py", "_coord_alias.py": ".build/_coord_alias.py"}
+WHEEL = {"coord": "coord", "coord/client": "client", **OUTSIDE}
 
 
-class Backend(_BuildMetaBackend):
-    """The hooks of PEP 517 and PEP 660, without a setup.py."""
-
-    def run_setup(self, setup_script: str = "setup.py") -> None:  # noqa: ARG002 - as declared
-        """Run the command that stands in sys.argv."""
-        if "editable_wheel" in sys.argv:
-            remove_compiled()
-            link()
-        record_commit()
-        compiled, Sources.reason = extensions() if BUILDING & set(sys.argv) else ([], "")
-        setup(
-            packages=packages(),
-            package_dir={"coord.client": "client"},
-            ext_modules=compiled,
-            cmdclass={"build_py": Sources, "build_ext": AllOrNothing, "sdist": WithBackend},
-        )
-
-    def _get_build_requires(self, _settings: Any, requirements: list[str]) -> list[str]:
-        return [
-            *requirements,
-            *([] if os.environ.get("COORD_PURE") or no_compiler() else COMPILING),
-        ]
+def get_requires_for_build_wheel(config_settings: Settings = None) -> list[str]:
+    return [] if os.environ.get("COORD_PURE") or no_compiler() else COMPILING
 
 
-class Sources(build_py):
-    """Puts in place all that is not compiled."""
-
-    reason = ""
-    """Why the compiler is not even tried; "": it is, or nobody wants it."""
-
-    def run(self) -> None:
-        """Copy the sources, and add the reason and the finder of the older name `client`."""
-        # A wheel takes all of this folder, with what the build of another commit has left there.
-        shutil.rmtree(self.build_lib, ignore_errors=True)
-        super().run()
-        record_reason(self, self.reason)
-        install = self.get_finalized_command("install")
-        top = Path(install.install_lib if self.editable_mode else self.build_lib)
-        shutil.copyfile(ALIAS, top / ALIAS.name)
-        (top / "coord.pth").write_text(f"import {ALIAS.stem}\n")
+def prepare_metadata_for_build_wheel(
+    metadata_directory: str, config_settings: Settings = None
+) -> str:
+    out = os.path.abspath(metadata_directory)
+    with copy_of(OUTSIDE):
+        return build_meta.prepare_metadata_for_build_wheel(out, config_settings)
 
 
-class AllOrNothing(build_ext):
-    """Compiles all extensions, or none: each is useless without the library that all share."""
-
-    def finalize_options(self) -> None:
-        """Compile on all cores, unless told otherwise."""
-        super().finalize_options()
-        self.parallel = self.parallel or True
-
-    def run(self) -> None:
-        """Compile; a failure leaves nothing behind that would be imported."""
-        inplace = self.inplace
-        try:
-            super().run()
-        except Exception as failure:  # noqa: BLE001 - whatever it is, all works without
-            record_reason(self, f"the C compiler failed: {missing_header() or failure}")
-            self.inplace = 0
-            for path in self.get_outputs():
-                Path(path).unlink(missing_ok=True)
-            RECORD.unlink(missing_ok=True)
-            if inplace:
-                remove_compiled()
-            self.inplace = inplace
-            self.extensions = []
+get_requires_for_build_editable = get_requires_for_build_wheel
+prepare_metadata_for_build_editable = prepare_metadata_for_build_wheel
 
 
-class WithBackend(sdist):
-    """An archive of the sources from which coord can be built again."""
-
-    def make_release_tree(self, base_dir: str, files: list[str]) -> None:
-        """Add what no rule of setuptools takes for a part: this folder, and the manual."""
-        own = [str(path) for path in Path(".build").glob("*.py")]
-        manual = [str(path) for path in Path("docs").rglob("*") if path.is_file()]
-        super().make_release_tree(base_dir, [*files, *own, *manual])
-
-
-def packages() -> list[str]:
-    """Return all packages, the folder client/ as `coord.client`."""
-    client = find_packages(include=["client", "client.*"])
-    server = find_packages(include=["coord", "coord.*"], exclude=["coord.client", "coord.client.*"])
-    return [*server, *(f"coord.{name}" for name in client)]
+def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
+    out = os.path.abspath(sdist_directory)
+    with copy_of(ARCHIVE):
+        grafts = "".join(f"graft {name}\n" for name in ARCHIVE if Path(name).is_dir())
+        Path("MANIFEST.in").write_text(f"{grafts}exclude MANIFEST.in setup.py\n")
+        Path("setup.py").write_text("import setuptools; setuptools.setup(packages=[])")
+        return build_meta.build_sdist(out, config_settings)
 
 
-def record_commit() -> None:
-    """Write down which commit this is; an archive of the sources has brought the file along."""
-    if not Path(".git").exists():
-        return
-    COMMIT.unlink(missing_ok=True)
+def build_wheel(
+    wheel_directory: str, config_settings: Settings = None, metadata_directory: str | None = None
+) -> str:
+    out, is_pure = os.path.abspath(wheel_directory), os.environ.get("COORD_PURE")
+    reason = "" if is_pure else no_compiler()
+    if not is_pure and not reason:
+        with copy_of(WHEEL):
+            DIGESTS.write_text(json.dumps(digests(), indent=0))  # setup.py compiles these
+            try:
+                return pack(out, config_settings)
+            except (Exception, SystemExit) as failure:  # noqa: BLE001 - rule 2
+                reason = str(failure).removeprefix("error: ")
+                if not reason.startswith("mypyc failed"):
+                    reason = f"the C compiler failed: {missing_header() or reason}"
+    with copy_of(WHEEL):
+        if reason:
+            warnings.warn(f"coord is built without compiled modules: {reason}", stacklevel=1)
+            REASON.write_text(textwrap.shorten(reason, 200), encoding="utf-8", errors="replace")
+        return pack(out, config_settings)
+
+
+def build_editable(
+    wheel_directory: str, config_settings: Settings = None, metadata_directory: str | None = None
+) -> str:
+    """Put what a wheel adds to the sources beside them; return a wheel that leads to them."""
+    with (
+        TemporaryDirectory() as folder,
+        ZipFile(Path(folder, build_wheel(folder, config_settings))) as wheel,
+    ):
+        # Python would import an older compiled module instead of its source.
+        for path in built([*Path("coord").rglob("*"), *Path().glob("*__mypyc.*")]):
+            path.unlink()
+        for path in built(list(map(Path, wheel.namelist()))):
+            wheel.extract(path.as_posix())
+    link()
+    out, checkout = os.path.abspath(wheel_directory), os.getcwd()
+    finder = Path(".build/_coord_editable.py").read_text().replace('"CHECKOUT"', ascii(checkout))
+    with copy_of(OUTSIDE):
+        Path("_coord_editable.py").write_text(finder)
+        return pack(out, config_settings)
+
+
+def built(paths: list[Path]) -> list[Path]:
+    """Return those paths that are records, or compiled modules for this Python."""
+    records, suffixes = (COMMIT, DIGESTS, REASON), EXTENSION_SUFFIXES
+    return [path for path in paths if path in records or "".join(path.suffixes) in suffixes]
+
+
+def pack(out: str, settings: Settings) -> str:
+    """Make a wheel of the current folder; return its name."""
+    modules = sorted((path.stem for path in Path().glob("_coord_*.py")), reverse=True)  # alias last
+    Path("coord.pth").write_text("".join(f"import {name}\n" for name in modules))
+    return build_meta.build_wheel(out, settings)
+
+
+@contextmanager
+def copy_of(parts: dict[str, str]) -> Iterator[None]:
+    """Work in a temporary folder that has pyproject.toml and these parts of the checkout."""
+    with TemporaryDirectory(prefix="coord-build-") as folder:
+        for target, source in {"pyproject.toml": "pyproject.toml", **parts}.items():
+            copy(Path(source), Path(folder, target))
+        if "coord" in parts and Path(".git").exists():  # else an archive has brought the record
+            record_commit(folder / COMMIT)
+        with chdir(folder):
+            yield
+
+
+def copy(source: Path, target: Path) -> None:
+    """Copy sources, but not their permissions: the checkout may be read-only."""
+    if source.is_dir():
+        target.mkdir()
+        for each in source.iterdir():
+            if not any(map(each.match, NO_SOURCES)):
+                copy(each, target / each.name)
+    elif source.exists():
+        shutil.copyfile(source, target)
+
+
+def record_commit(record: Path) -> None:
+    """Write the checkout's commit. It stays unknown if git is missing or distrusts the folder."""
+    record.unlink(missing_ok=True)
     command = ["git", "describe", "--always", "--dirty", "--exclude=*", "--abbrev=12"]
-    # Without git, or with one that does not trust this folder, nobody knows.
     with suppress(OSError, subprocess.CalledProcessError):
-        COMMIT.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+        record.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+
+
+def digests() -> dict[str, str]:
+    """Return the digest of each source that is to be compiled."""
+    patterns = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))["tool"]["coord"]["compiled"]
+    paths = sorted(path for pattern in patterns for path in Path().glob(pattern))
+    return {path.as_posix(): blake2b(path.read_bytes()).hexdigest() for path in paths}
 
 
 def compiler() -> list[str]:
@@ -151,7 +173,7 @@ def compiler() -> list[str]:
 def no_compiler() -> str:
     """Say that the C compiler is missing; "": it is there."""
     name = compiler()[0]
-    return "" if shutil.which(name) else f"there is no C compiler {name}"
+    return "" if shutil.which(name) else f"the C compiler {name} is not installed"
 
 
 def missing_header() -> str:
@@ -172,55 +194,3 @@ def missing_header() -> str:
     except OSError:
         return ""
     return done.stderr.decode(errors="replace").partition("error: ")[2].partition("\n")[0]
-
-
-def extensions() -> tuple[list[Extension], str]:
-    """Return what is to be compiled; or nothing, and the reason unless COORD_PURE=1 is that."""
-    RECORD.unlink(missing_ok=True)
-    if os.environ.get("COORD_PURE"):
-        return [], ""
-    if reason := no_compiler():
-        return [], reason
-    tables = tomllib.loads(Path("pyproject.toml").read_text())
-    patterns = tables["tool"]["coord"]["compiled"]
-    modules = sorted(str(path) for pattern in patterns for path in Path().glob(pattern))
-    sources = {module: blake2b(Path(module).read_bytes()).hexdigest() for module in modules}
-    try:
-        from mypyc.build import mypycify
-
-        # The group names the library that all modules share: coord/shared__mypyc.
-        # Above level 1, C compilers take twice as long, and what they make is no faster.
-        found = mypycify(modules, group_name="coord.shared", opt_level="1", debug_level="0")
-    except (Exception, SystemExit) as failure:  # noqa: BLE001 - whatever it is, all works without
-        return [], f"mypyc failed: {failure!r}"
-    for extension in found:
-        extension.extra_compile_args += [*NO_WARNINGS, *DIRECT_CALLS]
-    RECORD.write_text(json.dumps(sources, indent=0))
-    return found, ""
-
-
-def record_reason(command: build_py | build_ext, reason: str) -> None:
-    """Write into the package why it has no compiled modules; "" removes an earlier build's."""
-    path = REASON if command.editable_mode else Path(command.build_lib) / REASON
-    path.unlink(missing_ok=True)
-    if reason:
-        warnings.warn(f"coord is built without compiled modules: {reason}", stacklevel=2)
-        path.write_text(textwrap.shorten(reason, 200), encoding="utf-8", errors="replace")
-
-
-def remove_compiled() -> None:
-    """Remove what an earlier editable installation put beside the sources: it would be imported."""
-    for suffix in EXTENSION_SUFFIXES:
-        for path in (*Path().glob(f"*__mypyc{suffix}"), *Path("coord").rglob(f"*{suffix}")):
-            path.unlink()
-
-
-_backend = Backend()
-build_wheel = _backend.build_wheel
-build_sdist = _backend.build_sdist
-build_editable = _backend.build_editable
-prepare_metadata_for_build_wheel = _backend.prepare_metadata_for_build_wheel
-prepare_metadata_for_build_editable = _backend.prepare_metadata_for_build_editable
-get_requires_for_build_wheel = _backend.get_requires_for_build_wheel
-get_requires_for_build_editable = _backend.get_requires_for_build_editable
-get_requires_for_build_sdist = _backend.get_requires_for_build_sdist

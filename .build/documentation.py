@@ -142,7 +142,7 @@ def _text_below(name: str) -> str | None:
         for made, below in pairwise(body):
             targets = made.targets if isinstance(made, ast.Assign) else []
             if [each.id for each in targets if isinstance(each, ast.Name)] == [name]:
-                assert isinstance(below, ast.Expr)
+                assert isinstance(below, ast.Expr), "a docstring is an expression"
                 return str(ast.literal_eval(below.value))
     return None
 

@@ -12,6 +12,7 @@ client/ into coord/, because mypy and the import rules find a package only by it
 
 import ast
 import re
+import subprocess
 import sys
 import textwrap
 from collections.abc import Iterator
@@ -217,7 +218,10 @@ class Stub:
             case ast.Tuple(items) | ast.List(items):
                 listed = ", ".join(self.type(module, each) for each in items)
                 return f"[{listed}]" if isinstance(node, ast.List) else listed
-        raise ValueError(f"{module}, line {node.lineno}: no rule for the type {ast.unparse(node)}")
+        raise ValueError(
+            f"{module}, line {node.lineno}: cannot write the type {ast.unparse(node)} into a stub."
+            " Use another annotation, or add a rule for it to .build/stub.py"
+        )
 
     def named(self, module: str, name: str, inside: str = "") -> str:
         """Return a type by its name in a module, and import it. inside: its arguments."""
@@ -333,9 +337,8 @@ def link() -> None:
     """Make coord/client lead to client/. Only those tools miss it where there can be no link."""
     with suppress(OSError):
         if sys.platform == "win32":  # a symbolic link needs a privilege there
-            import _winapi
-
-            _winapi.CreateJunction(str(ROOT / "client"), str(ROOT / "coord" / "client"))
+            junction = ["cmd", "/c", "mklink", "/J", r"coord\client", "client"]
+            subprocess.run(junction, cwd=ROOT, capture_output=True, check=False)
         else:
             (ROOT / "coord" / "client").symlink_to("../client")
 

@@ -104,7 +104,7 @@ def check_compiled(wheel: Path, printed: str) -> None:
 def check_glibc(wheel: Path) -> None:
     """Refuse a wheel whose tags leave out a glibc that is promised."""
     if all(int(minor) > GLIBC_MINOR for minor in re.findall(r"manylinux_2_(\d+)_", wheel.name)):
-        raise ReleaseError(f"{wheel.name} does not run with glibc 2.{GLIBC_MINOR}")
+        raise ReleaseError(f"{wheel.name} needs a newer glibc than the promised 2.{GLIBC_MINOR}")
 
 
 def free_port() -> int:
@@ -121,7 +121,7 @@ def try_installed(python: Path, expected: str) -> str:
     coord = (python, "-m", "coord")
     version = run(*coord, "--version").strip()
     if expected not in re.split(r"[(,:] ?", version):
-        raise ReleaseError(f"expected a coord that is {expected}, found {version}")
+        raise ReleaseError(f"the installed wheel must be {expected}, but it reports: {version}")
     options = ("--replicas", "1", "--port", str(free_port()))
     run(*coord, "dev", *options, "--", python, "-c", TRIAL, timeout=TRIAL_S)
     return version
@@ -196,7 +196,7 @@ class Release:
             return try_installed(python, expected)
         qemu = f"qemu-{target.processor}"
         if not shutil.which(qemu):
-            return f"NOT TRIED, for {qemu} is not installed"
+            return f"NOT TRIED: install {qemu} (on Debian: qemu-user) to run this wheel"
         prefix = self.prefix(target)
         site = prefix / "lib" / f"python{target.python}" / "site-packages"
         tags = (f"--platform=manylinux{glibc}_{target.processor}" for glibc in ("2014", "_2_28"))
@@ -223,22 +223,25 @@ def make(targets: list[Target], out: Path) -> None:
         out.mkdir(parents=True, exist_ok=True)
         for path in made:
             shutil.copy(path, out)
-    print(f"{len(made)} files are in {out}")
+    print(f"wrote the {len(made)} files of the release to {out}")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    several = {"nargs": "+", "help": "default: all"}
+    several = {"nargs": "+", "help": "build wheels only for these; default: for all"}
     parser.add_argument("--python", choices=PYTHONS, default=PYTHONS, **several)
     parser.add_argument("--processor", choices=PROCESSORS, default=[*PROCESSORS], **several)
     parser.add_argument(
-        "--out", type=Path, default=ROOT / "build" / "release", help="default: build/release"
+        "--out",
+        type=Path,
+        default=ROOT / "build" / "release",
+        help="the empty folder to write to; default: build/release",
     )
     asked = parser.parse_args()
     if sys.platform != "linux" or platform.machine() not in PROCESSORS:
-        sys.exit("wheels are made on Linux, on x86-64 or arm64")
+        sys.exit(f"this needs Linux on x86-64 or arm64, not {sys.platform} {platform.machine()}")
     if not shutil.which("micromamba"):
-        sys.exit("micromamba fetches the Pythons, and is not on PATH: install it")
+        sys.exit("micromamba is not on PATH. Install it: it downloads each version of Python")
     if asked.out.exists() and any(asked.out.iterdir()):
         sys.exit(f"{asked.out} is not empty: remove it, or name another folder with --out")
     try:

@@ -2,7 +2,7 @@
 
 import os
 
-__version__ = "0.1.0"
+__version__ = "0.4.0"
 
 # A checkout has client/ beside coord/. Until a build has linked that folder, imports look there.
 if not os.path.isdir(os.path.join(__path__[0], "client")):

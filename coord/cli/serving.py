@@ -29,7 +29,12 @@ def run_replica(path: Path, join: str) -> int:
             LOG.critical("%s: %s", path, fault)
         return UNUSABLE
     if modules := outdated():
-        LOG.warning("not compiled from the present sources, install again: %s", ", ".join(modules))
+        LOG.warning(
+            "not compiled from the present sources, install again: %s. These files have changed,"
+            " but their older code runs. Run `%s` in the checkout",
+            ", ".join(modules),
+            "pip install --force-reinstall --no-cache-dir --no-deps -e .",
+        )
     try:
         trio.run(run, config, _joined)
     except Exception as error:

@@ -16,7 +16,7 @@ name = "coord"
 version = "0"
 
 [tool.setuptools.package-data]
-coord = ["commit.txt"]
+coord = ["commit.txt", "compiled.json", "not_compiled.txt"]
 
 [tool.coord]
 compiled = ["coord/one.py", "coord/two.py"]
@@ -78,6 +78,7 @@ def test_what_is_built_from_a_checkout_knows_its_commit_and_so_does_an_archive(p
         archive.extractall(project / "unpacked", filter="data")
     (unpacked,) = (project / "unpacked").iterdir()
     assert all((unpacked / name).exists() for name in (".build/backend.py", *manual))
+    assert not (unpacked / "setup.py").exists()
     for folder in (project, unpacked):
         with zipfile.ZipFile(build(folder, "build_wheel", COORD_PURE="1")) as wheel:
             commit = wheel.read("coord/commit.txt").decode()
@@ -102,7 +103,7 @@ def test_a_package_that_could_not_be_compiled_knows_why_and_no_later_one_inherit
     headless.write_text(HEADLESS_COMPILER)
     headless.chmod(0o755)
     assert "Python.h: No such file" in reason_in(project, COORD_PURE="", CC=str(headless))
-    assert reason_in(project, COORD_PURE="", CC="/no/cc") == "there is no C compiler /no/cc"
+    assert reason_in(project, COORD_PURE="", CC="/no") == "the C compiler /no is not installed"
     assert reason_in(project, COORD_PURE="1") == ""
 
 
@@ -113,6 +114,38 @@ def test_an_installation_without_compiling_removes_what_an_earlier_one_compiled(
     build(project, "build_editable", COORD_PURE="1")
     assert not (project / "coord" / "not_compiled.txt").exists()
     assert compiled_in(project) == []
+
+
+def contents(project):
+    files = (path for path in project.rglob("*") if path.is_file())
+    return {path: path.read_bytes() for path in files if not {"made", ".build"} & {*path.parts}}
+
+
+@pytest.mark.parametrize("hook", ["build_wheel", "build_sdist", "prepare_metadata_for_build_wheel"])
+def test_a_build_leaves_the_checkout_and_its_editable_installation_alone(project, hook):
+    for name in ("compiled.json", "commit.txt", "not_compiled.txt", f"one{SUFFIX}"):
+        (project / "coord" / name).write_text("of the editable installation")
+    committed(project)
+    before = contents(project)
+    made = build(project, hook, COORD_PURE="1")
+    assert contents(project) == before
+    if hook == "build_wheel":
+        with zipfile.ZipFile(made) as wheel:
+            assert not [name for name in wheel.namelist() if b"of the editable" in wheel.read(name)]
+
+
+@pytest.mark.skipif(not shutil.which("cc"), reason="there is no C compiler")
+def test_an_editable_installation_puts_its_compiled_modules_beside_their_sources(project):
+    build(project, "build_editable", COORD_PURE="", CFLAGS="-O0")
+    program = "import coord.one; print(coord.one.__spec__.origin)"
+    done = run(sys.executable, "-c", program, folder=project, PYTHONPATH="")
+    assert done.stdout == f"{project}/coord/one{SUFFIX}\n"
+    assert "coord/two.py" in (project / "coord" / "compiled.json").read_text()
+
+
+def test_a_module_that_mypyc_refuses_leaves_a_pure_wheel_with_the_reason(project):
+    (project / "coord" / "one.py").write_text("NAME: str = 1")
+    assert reason_in(project, COORD_PURE="", CC=str(project / "cc")).startswith("mypyc failed")
 
 
 def outside_the_package(wheel):

@@ -126,6 +126,12 @@ def test_another_program_loads_one_small_module_and_asks_it_last(installed):
     assert (last, ours) == ("CoordAlias", ["_coord_alias"])
 
 
+def test_the_client_comes_with_its_types(installed):
+    program = "import coord.client as it; print(it.__path__[0])"
+    folder = Path(installed.python("-c", program).strip())
+    assert all((folder / name).exists() for name in ("py.typed", "asyncio.pyi", "blocking.pyi"))
+
+
 def test_uninstalling_leaves_nothing_and_takes_nothing_else(wheel, tmp_path):
     environment = VirtualEnvironment(tmp_path)
     write(environment.site / "client" / "__init__.py", "WHOSE = 'theirs'")

@@ -30,7 +30,7 @@ def test_a_wheel_that_was_not_compiled_is_refused_with_the_reason(tmp_path):
 @pytest.mark.parametrize("tag", ["manylinux_2_28_aarch64", "linux_aarch64"])
 def test_a_wheel_that_needs_a_newer_glibc_is_refused(tag):
     wheels.check_glibc(Path(f"coord-0-cp313-cp313-manylinux_2_17_aarch64.{tag}.whl"))
-    with pytest.raises(wheels.ReleaseError, match=r"does not run with glibc 2\.17"):
+    with pytest.raises(wheels.ReleaseError, match=r"needs a newer glibc than the promised 2\.17"):
         wheels.check_glibc(Path(f"coord-0-cp313-cp313-{tag}.whl"))
 
 
@@ -45,14 +45,14 @@ def test_the_trial_passes_with_a_coord_that_works_and_is_compiled_as_expected(tm
     built, other = ("not compiled", "compiled") if is_pure else ("compiled", "not compiled")
     assert wheels.PEER_OFFSET == PEER_PORT_OFFSET
     assert platform.python_version() in wheels.try_installed(python, built)
-    with pytest.raises(wheels.ReleaseError, match=f"expected a coord that is {other}, found"):
+    with pytest.raises(wheels.ReleaseError, match=f"must be {other}, but it reports"):
         wheels.try_installed(python, other)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="wheels are made on Linux")
 def test_it_begins_only_with_its_tool_and_an_empty_folder(tmp_path):
     command = (sys.executable, wheels.__file__, "--out", str(tmp_path))
-    assert "micromamba fetches the Pythons" in run(*command, PATH=str(tmp_path)).stderr
+    assert "micromamba is not on PATH" in run(*command, PATH=str(tmp_path)).stderr
     wheels.script(Path(tmp_path, "micromamba"), "false")
     done = run(*command, PATH=str(tmp_path))
     assert (done.returncode, "is not empty" in done.stderr) == (1, True)

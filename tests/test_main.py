@@ -1,0 +1,37 @@
+"""Without the extra `server`, `coord` says in one line what to install."""
+
+import re
+import sys
+import tomllib
+
+import pytest
+
+from coord.__main__ import SERVER_EXTRA
+from tests.ensemble.commands import ROOT, run
+
+
+def coord_without(module, line):
+    program = f"import sys; sys.modules[{module!r}] = None; import coord.__main__ as it; it.main()"
+    return run(sys.executable, "-c", program, *line.split())
+
+
+@pytest.mark.parametrize(
+    ("module", "line"),
+    [("click", "--help"), ("rich", "status"), ("lmdb", "serve replica.toml")],
+)
+def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
+    done = coord_without(module, line)
+    (said,) = done.stderr.splitlines()
+    assert done.returncode == 1
+    assert f"package {module} is not installed" in said
+    assert said.endswith(f"{sys.executable} -m pip install 'coord[server]'")
+
+
+def test_another_missing_module_keeps_its_traceback():
+    assert "Traceback" in coord_without("coord.cli.main", "--help").stderr
+
+
+def test_each_package_of_the_extra_is_known_but_the_optional_one():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    names = {re.match(r"\w+", each)[0] for each in project["optional-dependencies"]["server"]}
+    assert names - SERVER_EXTRA == {"isal"}
