@@ -10,13 +10,12 @@ A waiting request *stops* the owners that cannot go on while it waits: its threa
 generators on its call stack. A request that stops an owner of the holder's block is a deadlock.
 """
 
-import sys
 import threading
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import ContextVar
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
-from opcode import opmap, opname
+from opcode import opname
 from types import FrameType
 from typing import Any
 from weakref import ref
@@ -115,7 +114,7 @@ class ThreadAsker(Asker):
 
     def waits_for_a_thread(self) -> bool:
         """Whether the thread is inside its block and waits for a future, a queue or a thread."""
-        frame = sys._current_frames().get(getattr(self.who, "ident", 0))  # noqa: SLF001
+        frame = standstill.frame_of(getattr(self.who, "ident", 0))
         is_waiting = frame is not None and frame.f_globals is vars(threading)
         return is_waiting and _ITSELF in self.owners
 
@@ -130,7 +129,7 @@ def _owners_from(frame: FrameType | None) -> tuple[int, ...]:
         code = frame.f_code
         if code in _STACKS:
             # The callbacks identify the stack, because `pop_all` moves them to a new ExitStack.
-            stack = frame.f_locals["self"]
+            stack = frame.f_locals.get("self")
             owners.append(id(getattr(stack, "_exit_callbacks", stack)))
         elif code.co_flags & _GENERATOR:
             owners += [id(frame)] if _is_at_with(frame) else []
@@ -148,6 +147,6 @@ def _is_at_with(frame: FrameType) -> bool:
         return True
     # `async with` waits a few instructions after a GET_AWAITABLE whose argument is 1.
     for before in range(at, max(0, at - 10), -2):
-        if code[before] == opmap["GET_AWAITABLE"]:
+        if opname[code[before]] == "GET_AWAITABLE":
             return code[before + 1] == 1 and opname[code[at]] in ("SEND", "CACHE", "YIELD_VALUE")
     return False

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
-from inspect import isawaitable
+from inspect import currentframe, isawaitable
 from types import TracebackType
 from typing import Any
 from weakref import WeakValueDictionary, ref
@@ -335,7 +335,7 @@ class TaskScope(Enterable):
         self._inside = inside = TaskBody(self._thread, asyncio.get_running_loop())
         tells = (entered.put, self._ended.put)
         self._asker = TaskAsker(task := asyncio.current_task())
-        self._asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
+        self._asker.enters(getattr(currentframe(), "f_back", None))
         self._block = Block(inside.body, self._enter, tells, self._asker, _bodies(task))
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
@@ -395,7 +395,10 @@ class Asyncio(Flavour):
 
     def running_loop(self) -> Any:
         """Return the event loop that runs in the calling thread, or None."""
-        return asyncio._get_running_loop()  # noqa: SLF001  (exported, and it raises nothing)
+        try:
+            return asyncio.get_running_loop()
+        except RuntimeError:
+            return None
 
     def later(self, thread: TrioThread, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
         """Wrap a plain or async function so that a Trio task can have this loop run it."""

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import cache
 from itertools import takewhile
 from pathlib import Path
+from types import FrameType
 
 import trio
 
@@ -37,12 +38,18 @@ thread, or for the lock's release."""
 _log = LibraryLog("standstill")
 
 
+def frame_of(thread: int) -> FrameType | None:
+    """Return a thread's current frame; None if the thread has ended, or Python does not tell."""
+    frames: dict[int, FrameType] = getattr(sys, "_current_frames", dict)()
+    return frames.get(thread)
+
+
 def line_of(thread: int) -> str | None:
     """Return a thread's current line, in the program's code rather than a library's if possible.
 
     If the thread runs an event loop, the line is that of the running task.
     """
-    frame = sys._current_frames().get(thread)  # noqa: SLF001  (the way to ask)
+    frame = frame_of(thread)
     stack = reversed(traceback.extract_stack(frame)) if frame is not None else ()
     return _line_in(takewhile(lambda each: not each.filename.startswith(_LOOPS), stack))
 

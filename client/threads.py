@@ -10,12 +10,12 @@ thread. So once a call has gone to the Trio thread, every exception here must ca
 """
 
 import re
-import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from contextvars import Context, ContextVar
 from functools import cached_property, partial
+from inspect import currentframe
 from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, ClassVar
@@ -243,7 +243,7 @@ class ThreadScope(ThreadBody, Enterable):
         self.use()  # outside `try`: a second entry must not end the first
         try:
             asker = _waits_as()
-            asker.enters(sys._getframe().f_back)  # noqa: SLF001  (the way to ask)
+            asker.enters(getattr(currentframe(), "f_back", None))
             value = self.open(asker=asker)
             if (lost := bridge.loss_in(value, self.thread)) is not None:
                 raise lost  # noqa: TRY301

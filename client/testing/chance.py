@@ -5,10 +5,15 @@ which clients order the servers and draw their pauses; and the ensemble itself.
 """
 
 import random
+import sys
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from trio._core import _run as trio_run
+import trio
+
+_IS_DETERMINED = "_ALLOW_DETERMINISTIC_SCHEDULING"
+"""Without this setting of Trio, the order of tasks depends on their addresses in memory."""
 
 
 @contextmanager
@@ -17,16 +22,33 @@ def decided_by(seed: int) -> Iterator[random.Random]:
 
     The states of `random` and of Trio's scheduler are restored at the end.
     """
-    scheduler: random.Random = trio_run._r  # noqa: SLF001 - Trio has no public way to seed it
-    states = random.getstate(), scheduler.getstate()
-    was_determined = trio_run._ALLOW_DETERMINISTIC_SCHEDULING  # noqa: SLF001
-    # Without this setting, the order of tasks depends on their addresses in memory.
-    vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = True
+    state = random.getstate()
     random.seed(f"random {seed}")
-    scheduler.seed(f"scheduler {seed}")
     try:
-        yield random.Random(f"ensemble {seed}")
+        with _scheduler_seeded(seed):
+            yield random.Random(f"ensemble {seed}")
     finally:
-        vars(trio_run)["_ALLOW_DETERMINISTIC_SCHEDULING"] = was_determined
-        random.setstate(states[0])
-        scheduler.setstate(states[1])
+        random.setstate(state)
+
+
+@contextmanager
+def _scheduler_seeded(seed: int) -> Iterator[None]:
+    """Trio has no public way to do this. If its private names change, tests run with a warning."""
+    names = getattr(sys.modules.get("trio._core._run"), "__dict__", {})
+    if not {"_r", _IS_DETERMINED} <= names.keys():
+        warnings.warn(
+            f"coord cannot seed the scheduler of Trio {trio.__version__}, so the same seed may run"
+            " tasks in another order. To replay a run, upgrade coord or install an older Trio",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+        yield
+        return
+    state, was_determined = names["_r"].getstate(), names[_IS_DETERMINED]
+    names[_IS_DETERMINED] = True
+    names["_r"].seed(f"scheduler {seed}")
+    try:
+        yield
+    finally:
+        names[_IS_DETERMINED] = was_determined
+        names["_r"].setstate(state)

@@ -36,7 +36,7 @@ import contextlib
 import traceback
 from collections.abc import AsyncIterator, Callable, Generator, Iterator
 from functools import partial
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, signature
 from typing import Any
 
 import pytest
@@ -122,7 +122,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
         return None
     if pyfuncitem.config.pluginmanager.hasplugin(_plugin_for(pyfuncitem)):
         return None
-    arguments = {name: given[name] for name in pyfuncitem._fixtureinfo.argnames}  # noqa: SLF001
+    wanted = [name for name, it in signature(test).parameters.items() if it.default is it.empty]
+    arguments = {name: given[name] for name in wanted if name in given}
     if not _is_for_trio(pyfuncitem):
         asyncio.run(test(**arguments))
         return True

@@ -26,6 +26,7 @@ _NEW_GROUP: Final = 0x200
 _SUSPENDED: Final = 0x4
 _CTRL_BREAK: Final = 1
 _MAY_TERMINATE: Final = 0x8
+_MAY_ASSIGN_AND_RESUME: Final = 0x1 | 0x100 | 0x800
 _ACCOUNTING, _LIMITS = 1, 9
 _KILL_ON_CLOSE: Final = 0x2000
 
@@ -40,7 +41,8 @@ class Job:
         """Put a suspended `Popen` into a new job, and resume it. Raises OSError."""
         self._handle = _checked(_kernel.CreateJobObjectW(None, _name(process.pid)))
         self._limit(_KILL_ON_CLOSE)
-        handle = int(process._handle)  # noqa: SLF001 - it has no other name
+        own = getattr(process, "_handle", None)
+        handle = int(own or _checked(_kernel.OpenProcess(_MAY_ASSIGN_AND_RESUME, 0, process.pid)))
         _checked(_kernel.AssignProcessToJobObject(self._handle, handle))
         _library("ntdll").NtResumeProcess(handle)
 

@@ -38,3 +38,11 @@ def test_on_windows_a_child_runs_only_inside_a_job_that_kills_it(monkeypatch):
         "CloseHandle",
         *("SetInformationJobObject 0", "CloseHandle"),
     ]
+
+
+def test_on_windows_a_child_without_pythons_private_handle_is_opened_by_its_id(monkeypatch):
+    kernel = NotedKernel()
+    monkeypatch.setattr(jobs, "_kernel", kernel)
+    monkeypatch.setattr(jobs, "_library", lambda _name: kernel)
+    jobs.Job(SimpleNamespace(pid=7))
+    assert kernel.calls[2:] == ["OpenProcess", "AssignProcessToJobObject", "NtResumeProcess"]

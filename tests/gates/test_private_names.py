@@ -1,0 +1,144 @@
+"""Each private name of Trio and CPython that coord reads is still there, and coord works without.
+
+The page on contributing has the table of these names.
+"""
+
+import asyncio  # noqa: TID251 - the client reads its names
+import multiprocessing.util
+import random
+import sys
+import threading
+from contextlib import AsyncExitStack, ExitStack, suppress
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import askers, blocking, bridge, ending, standstill, testing, workers
+from coord.client.asyncio_cancelling import Cancellation
+from coord.client.testing.chance import decided_by
+from coord.tasks import lifecycle
+
+
+async def test_trio_has_the_names():
+    assert trio.lowlevel.current_trio_token()._reentry_queue.lock.release
+    assert trio._core._thread_cache.THREAD_CACHE._idle_workers.clear
+    assert isinstance(trio._core._run._r, random.Random)
+    assert isinstance(trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING, bool)
+
+
+def test_python_has_the_names():
+    async def in_asyncio():
+        task = asyncio.current_task()
+        assert (task._must_cancel, task._fut_waiter) == (False, None)
+        assert asyncio.TaskGroup()._tasks == set()
+        both = asyncio.gather(asyncio.sleep(0), asyncio.sleep(0))
+        assert len(both._children) == 2
+        await both
+
+    asyncio.run(in_asyncio())
+    assert [len(stack()._exit_callbacks) for stack in (ExitStack, AsyncExitStack)] == [0, 0]
+    assert threading.get_ident() in sys._current_frames()
+    assert multiprocessing.util.Finalize
+    assert all(map(__import__, lifecycle.LATE_IMPORTS))
+
+
+def test_without_trios_generator_the_kit_warns_and_seeds_the_rest(monkeypatch):
+    def draws():
+        with pytest.warns(RuntimeWarning, match="cannot seed the scheduler"), decided_by(1) as own:
+            return own.random(), random.random()
+
+    monkeypatch.delattr(trio._core._run, "_r")
+    assert draws() == draws()
+
+
+def test_without_trios_queue_an_interruption_is_raised_unchanged():
+    def interrupted(_function):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        bridge._wake(SimpleNamespace(run_sync_soon=interrupted), print)
+
+
+def test_without_trios_cache_of_threads_a_fork_goes_on(monkeypatch):
+    monkeypatch.delattr(trio._core, "_thread_cache")
+    workers._forget_workers()
+    assert trio.run(workers.run_blocking, int, "7") == 7
+
+
+class TaskWithoutPrivateNames(asyncio.Task):
+    def __getattribute__(self, name):
+        if name in ("_must_cancel", "_fut_waiter"):
+            raise AttributeError(name)
+        return super().__getattribute__(name)
+
+
+def test_without_asyncios_names_a_body_that_drops_its_cancellation_is_cancelled_again():
+    async def body():
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await asyncio.Event().wait()
+
+    async def main():
+        task = TaskWithoutPrivateNames(body())
+        await asyncio.sleep(0)
+        Cancellation(task, lambda: True, None)
+        await asyncio.wait([task], timeout=60)
+        assert task.cancelled()
+
+    asyncio.run(main())
+
+
+@pytest.fixture
+def zk():
+    with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as connected:
+        yield connected
+
+
+def test_without_the_frames_of_threads_a_thread_is_named_without_its_line(monkeypatch):
+    asker = askers.ThreadAsker(threading.current_thread())
+    assert __file__ in asker.describe()
+    monkeypatch.setattr(standstill, "sys", SimpleNamespace())
+    assert asker.describe() == f"the thread {threading.current_thread().name}"
+    assert not asker.waits_for_a_thread()
+
+
+def test_without_the_callbacks_of_a_stack_the_stack_itself_owns_the_block(zk, monkeypatch):
+    class Stack:
+        def enter_context(self, block):
+            return type(block).__enter__(block)
+
+    monkeypatch.setattr(askers, "_STACKS", (Stack.enter_context.__code__,))
+    stack, block = Stack(), zk.lock("/a")
+    stack.enter_context(block)
+    with pytest.raises(RuntimeError, match="/a"):
+        stack.enter_context(zk.lock("/a"))
+    block.__exit__(None, None, None)
+
+
+def test_with_other_bytecode_a_lock_still_excludes(zk, monkeypatch):
+    monkeypatch.setattr(askers, "opname", ["UNKNOWN"] * 256)
+    with zk.lock("/a"), pytest.raises((client.TimedOut, RuntimeError)):
+        zk.lock("/a", timeout=0.05).__enter__()
+    with zk.lock("/a") as held:
+        held.check()
+
+
+def test_without_finalizers_of_multiprocessing_celery_is_still_heard(monkeypatch):
+    heard = []
+    signals = SimpleNamespace(worker_process_shutdown=SimpleNamespace(connect=heard.append))
+    monkeypatch.setitem(sys.modules, "celery.signals", signals)
+    monkeypatch.setattr(multiprocessing.process, "parent_process", object)
+    monkeypatch.delattr(multiprocessing.util, "Finalize")
+    ending._watch_worker()
+    assert heard == [ending.PROCESS.end_worker]
+
+
+def test_without_a_late_import_a_replica_finishes_loading(monkeypatch):
+    done = []
+    collector = SimpleNamespace(collect=int, freeze=lambda: done.append(1), set_threshold=max)
+    monkeypatch.setattr(lifecycle, "gc", collector)
+    monkeypatch.setitem(sys.modules, "_strptime", None)
+    lifecycle.finish_loading()
+    assert done == [1]
