@@ -15,15 +15,10 @@ from tests.ensemble.servers import ProcessEnsemble
 from tests.pages import PAGES, blocks, page
 
 FRAME = """\
-import os, trio
 from coord import client
 
-
-async def main():
-    async with client.connect(os.environ["COORD_HOSTS"]) as zk:
+with client.blocking.connect() as zk:
 {}
-
-trio.run(main)
 """
 """What the guide says to put the shorter examples into."""
 FRAMEWORKS = ("celery", "fastapi", "flask")
@@ -55,7 +50,7 @@ def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys
     monkeypatch.chdir(tmp_path)  # an example may write files
     program = tmp_path / "example.py"
     is_whole = example.startswith(("import ", "from "))
-    program.write_text(example if is_whole else FRAME.format(textwrap.indent(example, " " * 8)))
+    program.write_text(example if is_whole else FRAME.format(textwrap.indent(example, " " * 4)))
     if ".shared(" in example:  # that client lives as long as its process
         printed = subprocess.check_output([sys.executable, program], text=True)
     else:

@@ -2,6 +2,7 @@
 
 import re
 import tomllib
+from collections import Counter
 
 import attrs
 import click
@@ -20,9 +21,10 @@ SHARED_OPTIONS = {"--help", "--hosts"}
 
 
 def anchors(text):
-    """What its headings are called in a link."""
+    """What its headings are called in a link. The second of one name gets `-1`."""
     headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    names = Counter(re.sub(r"[^\w\- ]", "", each.lower()).replace(" ", "-") for each in headings)
+    return {f"{name}-{n}" if n else name for name, count in names.items() for n in range(count)}
 
 
 def test_the_index_names_every_page():

@@ -1,4 +1,4 @@
-"""The ten programs of docs/guide/programs.md, for Trio; `rewriting` makes the other flavours.
+"""The programs of docs/guide/programs.md, for Trio; `rewriting` makes the other flavours.
 
 What a program does beside using the client is left out.
 """

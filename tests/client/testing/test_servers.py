@@ -17,7 +17,7 @@ from tests.pages import blocks, page
 KIT = testing.__doc__ or ""
 EXAMPLES = [
     textwrap.dedent(KIT[KIT.index("    import pytest") : KIT.index("A test controls")]),
-    *(block for block in blocks(page("guide/testing"), "python") if "pytest" in block),
+    *(block for block in blocks(page("guide/testing"), "python") if "async def" in block),
 ]
 
 
@@ -29,6 +29,12 @@ async def test_the_examples_of_tests_pass(servers, text):
     (example,) = (value for name, value in program.items() if name.startswith("test_"))
     await example(servers)
     assert 15 <= trio.current_time() <= 32
+
+
+def test_the_manuals_example_of_a_plain_test_passes(servers):
+    program: dict[str, Any] = {}
+    exec(blocks(page("guide/testing"), "python")[0], program)
+    program["test_a_lock_is_lost_with_its_session"](servers)
 
 
 async def mixed_day(seed):
