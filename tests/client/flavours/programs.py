@@ -65,7 +65,7 @@ async def work_queue(zk: client.Client) -> None:
     await queue.put(b"image")
     while await queue.size():
         async with queue.claim() as claim, claim.finish() as both:
-            both.create("/results/" + claim.data.decode(), b"small")
+            both.create(f"/results/{claim.id}", b"small " + claim.data)
     assert_type(await zk.get_children("/results"), list[str])
 
 
